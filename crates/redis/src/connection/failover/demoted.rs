@@ -6,12 +6,12 @@
 //! so the client also reconnects at growing intervals.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::rt;
+use fencelock_store::rt::{self, IgnorePoison};
 
 use crate::{
     config::url::Endpoint,
@@ -44,9 +44,11 @@ impl Demoted {
 
     /// Keeps a new connection to a replica.
     pub(crate) fn keep(&self, session: Arc<Session>, endpoint: Endpoint, refusal: Failure) {
-        let (now, mut kept) = (rt::boottime_now(), self.kept());
+        let now = rt::boottime_now();
+        let mut kept = self.kept();
         let since = kept.as_ref().map_or(now, |kept| kept.since);
         let pause = now.saturating_since(since).clamp(Self::RECONNECT_MIN, Self::RECONNECT_MAX);
+
         *kept = Some(Kept {
             session,
             endpoint,
@@ -63,19 +65,29 @@ impl Demoted {
 
     /// Fails if a new connection to `endpoint` would most likely reach the same replica.
     pub(crate) async fn check(&self, endpoint: &Endpoint, server: &Server) -> Result<(), Failure> {
-        let is_current =
-            |kept: &Kept| kept.endpoint == *endpoint && rt::boottime_now() < kept.reconnect_at;
-        let Some(kept) = self.kept().clone().filter(is_current) else { return Ok(()) };
+        let Some(kept) = self.current(endpoint) else { return Ok(()) };
+
         let resolved = dns::resolve(endpoint, &server.url.network, &server.at).await?;
-        if resolved.addresses.iter().all(|address| kept.session.addresses().contains(address))
-            && rt::timeout(Self::REPLY_WITHIN, kept.session.is_replica()).await == Some(true)
-        {
+        let known = kept.session.addresses();
+        if resolved.addresses.iter().any(|address| !known.contains(address)) {
+            return Ok(());
+        }
+
+        let is_replica = rt::timeout(Self::REPLY_WITHIN, kept.session.is_replica()).await;
+        if is_replica == Some(true) {
             return Err(kept.refusal);
         }
         Ok(())
     }
 
+    /// Returns the kept connection to `endpoint`, unless it is time to reconnect.
+    fn current(&self, endpoint: &Endpoint) -> Option<Kept> {
+        self.kept()
+            .clone()
+            .filter(|kept| kept.endpoint == *endpoint && rt::boottime_now() < kept.reconnect_at)
+    }
+
     fn kept(&self) -> MutexGuard<'_, Option<Kept>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().ignore_poison()
     }
 }

@@ -4,11 +4,14 @@
 //! replica, or the Sentinels start to replace it, all of them are dropped, including idle ones.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
 
-use fencelock_store::{Failovers, Outcome, StoreErrorKind, rt};
+use fencelock_store::{
+    Failovers, Outcome, StoreErrorKind,
+    rt::{self, IgnorePoison},
+};
 
 use super::sentinels::Sentinels;
 use crate::{
@@ -73,11 +76,15 @@ impl Router {
             if state.closed {
                 return Err(error::closed(at));
             }
-            if let (Endpoint::Sentinels(service), None) = (&url.endpoint, &state.sentinels) {
+
+            if let Endpoint::Sentinels(service) = &url.endpoint
+                && state.sentinels.is_none()
+            {
                 state.sentinels = Some(Sentinels::watch(service, url, Arc::downgrade(self))?);
             }
             (state.sentinels.clone(), state.left)
         };
+
         let endpoint = match sentinels {
             Some(sentinels) => sentinels.primary().await?,
             None => url.endpoint.clone(),
@@ -125,12 +132,14 @@ impl Router {
         if state.closed {
             return Err(error::closed(at));
         }
+
         // Checked under the lock, so that either this fails or `depose` finds the connection.
         if let Some(sentinels) = &state.sentinels
             && (destination.left != state.left || !sentinels.is_primary(&destination.endpoint))
         {
             return Err(error::unreachable(at, "the primary changed while connecting"));
         }
+
         state.sessions.retain(|session| session.strong_count() > 0);
         state.sessions.push(Arc::downgrade(session));
         Ok(())
@@ -139,7 +148,9 @@ impl Router {
     /// Closes all connections because the Sentinels are replacing their server.
     pub(super) fn depose(&self) {
         let sessions = std::mem::take(&mut self.state().sessions);
-        sessions.iter().filter_map(Weak::upgrade).for_each(|session| session.abort());
+        for session in sessions.iter().filter_map(Weak::upgrade) {
+            session.abort();
+        }
         self.failovers.record(rt::boottime_now());
     }
 
@@ -150,6 +161,7 @@ impl Router {
         state.sentinels = None;
         let left = std::mem::take(&mut state.sessions);
         drop(state);
+
         abandon(&left);
     }
 
@@ -168,9 +180,11 @@ impl Router {
         if !is_news {
             return;
         }
+
         state.left += 1;
         let left = std::mem::take(&mut state.sessions);
         drop(state);
+
         // Reconnecting to a server that is still a replica is not another failover.
         let was_primary = left.iter().filter_map(Weak::upgrade).any(|session| {
             session.known_server_info().is_some_and(|server_info| server_info.is_primary)
@@ -186,21 +200,27 @@ impl Router {
     /// The request must be unexecuted or idempotent. A fixed address is retried once, in case it
     /// was just repointed. With Sentinel, retries continue until the deadline.
     pub(crate) fn follows(&self, failure: &Failure, request: &Request, times: u32) -> bool {
-        let may_be_sent = failure.outcome == Outcome::NotDone || request.is_idempotent();
-        let passes = failure.kind == StoreErrorKind::Unavailable && failure.retire;
-        match self.has_sentinels {
-            true => passes && may_be_sent,
-            false => passes && failure.outcome == Outcome::NotDone && times == 0,
+        if failure.kind != StoreErrorKind::Unavailable || !failure.retire {
+            return false;
+        }
+
+        let is_unexecuted = failure.outcome == Outcome::NotDone;
+        if self.has_sentinels {
+            is_unexecuted || request.is_idempotent()
+        } else {
+            is_unexecuted && times == 0
         }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         // No critical section can panic and leave the state inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().ignore_poison()
     }
 }
 
 /// Call this without the lock, because notified subscribers may use the store immediately.
 fn abandon(sessions: &[Weak<Session>]) {
-    sessions.iter().filter_map(Weak::upgrade).for_each(|session| session.retire());
+    for session in sessions.iter().filter_map(Weak::upgrade) {
+        session.retire();
+    }
 }

@@ -64,12 +64,14 @@ impl<'a> SentinelClient<'a> {
     ) -> Result<Self, Failure> {
         let limit = url.network.sentinel_timeout;
         let stream = handshake::connect(url, &url.endpoint, &[], limit, at).await?.stream;
+
         let subscribers = Arc::<Subscribers>::default();
         for channel in CHANNELS {
             let subscriber =
                 EventForwarder { channel, service: service.into(), events: events.clone() };
             subscribers.add(channel.into(), Arc::new(subscriber));
         }
+
         Ok(Self {
             pipeline: Pipeline::new(stream, subscribers),
             reply_timeout: limit.max(REPLY_TIMEOUT),
@@ -98,13 +100,18 @@ impl<'a> SentinelClient<'a> {
     /// Lists the other Sentinels that this one can reach.
     pub(super) async fn peers(&self) -> Vec<Peer> {
         let peers = self.reply(self.send("SENTINELS")).await.unwrap_or_default();
-        let peers = reply::list(&peers).unwrap_or_default().iter();
-        peers
-            .filter(|peer| !has_flag(peer, "s_down"))
-            .filter_map(|peer| {
-                Some(Peer { address: address_of(peer)?, id: field(peer, "runid")?.to_owned() })
-            })
-            .collect()
+        let peers = reply::list(&peers).unwrap_or_default();
+
+        let mut reachable = Vec::new();
+        for peer in peers {
+            if !has_flag(peer, "s_down")
+                && let Some(address) = address_of(peer)
+                && let Some(id) = field(peer, "runid")
+            {
+                reachable.push(Peer { address, id: id.to_owned() });
+            }
+        }
+        reachable
     }
 
     /// Queries the state of the service. `known` supplies the phase where only events reveal it.
@@ -115,39 +122,45 @@ impl<'a> SentinelClient<'a> {
     ) -> Result<Report, Failure> {
         let asked = rt::boottime_now();
         // In this order, an old address is never paired with a new epoch.
-        let (state, primary) = (self.send("MASTER"), self.send("GET-MASTER-ADDR-BY-NAME"));
+        let state = self.send("MASTER");
+        let primary = self.send("GET-MASTER-ADDR-BY-NAME");
         let state = self.reply(state).await?;
         let primary = self.primary(&self.reply(primary).await?)?;
+
         let known = known.filter(|known| known.primary == primary).map(|known| known.phase.clone());
         let Some(epoch) = field(&state, "config-epoch").and_then(|epoch| epoch.parse().ok()) else {
             return Ok(Report { epoch: 0, primary, phase: known.unwrap_or(Phase::Stable) });
         };
+
         let step = field(&state, "failover-state");
         let phase = match step {
             None | Some("none" | "reconf_slaves" | "update_config") => Phase::Stable,
             // An isolated Sentinel starts elections that it cannot win, and one in TILT mode accepts
             // a forced failover without starting it. Two more steps precede any promotion.
-            Some("wait_start")
-                if !has_flag(&state, "force_failover") || !self.is_acting().await? =>
-            {
-                Phase::Stable
+            Some("wait_start") => {
+                let is_starting = has_flag(&state, "force_failover") && self.is_acting().await?;
+                if is_starting { Phase::Selecting } else { Phase::Stable }
             }
-            Some("wait_start" | "select_slave") => Phase::Selecting,
+            Some("select_slave") => Phase::Selecting,
             Some(step) => {
                 let replicas = self.reply(self.send("REPLICAS")).await?;
                 let mut replicas = reply::list(&replicas).unwrap_or_default().iter();
                 let selected = replicas.find(|replica| has_flag(replica, "promoted"));
                 let is_refused = step == "wait_promotion"
                     && promotion.is_refused(selected.and_then(info_age), rt::boottime_now());
-                match (selected.and_then(address_of), known) {
-                    _ if is_refused => Phase::Stable,
-                    (Some(replica), _) | (None, Some(Phase::Promoting(replica))) => {
-                        Phase::Promoting(replica)
-                    }
-                    _ => Phase::Selecting,
+
+                if is_refused {
+                    Phase::Stable
+                } else if let Some(replica) = selected.and_then(address_of) {
+                    Phase::Promoting(replica)
+                } else if let Some(Phase::Promoting(replica)) = known {
+                    Phase::Promoting(replica)
+                } else {
+                    Phase::Selecting
                 }
             }
         };
+
         if step != Some("wait_promotion") {
             promotion.idle(asked);
         }
@@ -162,10 +175,6 @@ impl<'a> SentinelClient<'a> {
     }
 
     fn primary(&self, value: &Value) -> Result<Address, Failure> {
-        let read = || match reply::list(value).ok()? {
-            [host, port] => address(text(host)?, text(port)?),
-            _ => None,
-        };
         match value {
             Value::Nil => Err(Failure {
                 kind: StoreErrorKind::Config,
@@ -174,7 +183,8 @@ impl<'a> SentinelClient<'a> {
             Value::ServerError(refused) => {
                 Err(error::from_server(refused.code(), refused.details().unwrap_or(""), self.at))
             }
-            _ => read().ok_or_else(|| error::unreachable(self.at, "it sent an invalid address")),
+            _ => address_in_list(value)
+                .ok_or_else(|| error::unreachable(self.at, "it sent an invalid address")),
         }
     }
 
@@ -214,6 +224,7 @@ impl Subscriber for EventForwarder {
             }
             _ => return,
         };
+
         if *service == self.service {
             let _client_closed = self.events.send(event);
         }
@@ -229,7 +240,8 @@ fn text(value: &Value) -> Option<&str> {
 }
 
 fn field<'v>(instance: &'v Value, name: &str) -> Option<&'v str> {
-    text(instance.as_map_iter()?.find(|(key, _)| text(key) == Some(name))?.1)
+    let (_, value) = instance.as_map_iter()?.find(|(key, _)| text(key) == Some(name))?;
+    text(value)
 }
 
 fn has_flag(instance: &Value, flag: &str) -> bool {
@@ -239,8 +251,17 @@ fn has_flag(instance: &Value, flag: &str) -> bool {
 /// Returns how long ago a connected instance reported that it is a replica.
 fn info_age(instance: &Value) -> Option<Duration> {
     let is_replica = matches!(field(instance, "role-reported"), Some("slave" | "replica"));
-    let age = field(instance, "info-refresh")?.parse().ok().map(Duration::from_millis);
-    age.filter(|_| is_replica && !has_flag(instance, "disconnected"))
+    if !is_replica || has_flag(instance, "disconnected") {
+        return None;
+    }
+
+    let millis = field(instance, "info-refresh")?.parse().ok()?;
+    Some(Duration::from_millis(millis))
+}
+
+fn address_in_list(value: &Value) -> Option<Address> {
+    let [host, port] = reply::list(value).ok()? else { return None };
+    address(text(host)?, text(port)?)
 }
 
 fn address_of(instance: &Value) -> Option<Address> {
@@ -249,5 +270,8 @@ fn address_of(instance: &Value) -> Option<Address> {
 
 fn address(host: &str, port: &str) -> Option<Address> {
     let port = port.parse().ok()?;
-    (!host.is_empty() && port != 0).then(|| (host.to_owned(), port))
+    if host.is_empty() || port == 0 {
+        return None;
+    }
+    Some((host.to_owned(), port))
 }

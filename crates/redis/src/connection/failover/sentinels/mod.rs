@@ -20,12 +20,16 @@ mod watcher;
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::{StoreErrorKind, fork::PerProcess, rt};
+use fencelock_store::{
+    StoreErrorKind,
+    fork::PerProcess,
+    rt::{self, IgnorePoison},
+};
 
 use self::view::View;
 use super::router::Router;
@@ -68,13 +72,19 @@ impl Sentinels {
         router: Weak<Router>,
     ) -> Result<Arc<Self>, Failure> {
         static RUNNING: PerProcess<Mutex<Vec<Weak<Sentinels>>>> = PerProcess::new();
+
         let mut running = lock(RUNNING.get());
         running.retain(|known| known.strong_count() > 0);
-        let fits = |known: &Arc<Self>| known.shared.url == *url;
-        let sentinels = match running.iter().filter_map(Weak::upgrade).find(fits) {
+        let known = running.iter().filter_map(Weak::upgrade).find(|known| known.shared.url == *url);
+        let sentinels = match known {
             Some(known) => known,
-            None => Self::start(service, url).inspect(|new| running.push(Arc::downgrade(new)))?,
+            None => {
+                let started = Self::start(service, url)?;
+                running.push(Arc::downgrade(&started));
+                started
+            }
         };
+
         let mut routers = lock(&sentinels.shared.routers);
         routers.retain(|known| known.strong_count() > 0);
         routers.push(router);
@@ -84,8 +94,14 @@ impl Sentinels {
 
     fn start(service: &Service, url: &RedisUrl) -> Result<Arc<Self>, Failure> {
         let mut view = View::default();
-        let mut addresses = service.sentinels.clone();
-        addresses.retain(|address| view.add(address, rt::boottime_now()));
+        let mut addresses = Vec::new();
+        for address in &service.sentinels {
+            let is_new = view.add(address, rt::boottime_now());
+            if is_new {
+                addresses.push(address.clone());
+            }
+        }
+
         let shared = Arc::new(Shared {
             url: url.clone(),
             service: service.clone(),
@@ -96,6 +112,7 @@ impl Sentinels {
             reconnect: rt::sync::Notify::new(),
         });
         let sentinels = Arc::new(Self { shared: Arc::clone(&shared) });
+
         let handle = Arc::downgrade(&sentinels);
         let run = async move {
             for address in addresses {
@@ -105,6 +122,7 @@ impl Sentinels {
                 rt::sleep(Self::LINGER).await;
             }
         };
+
         rt::spawn_thread("fencelock-sentinel", || Box::pin(run)).map_err(|cause| Failure {
             message: format!("{url}: cannot start the thread that watches the Sentinels"),
             ..error::unreachable("", &cause.to_string())
@@ -119,8 +137,10 @@ impl Sentinels {
     /// # Errors
     /// Fails if no Sentinel reports on the service, or if the selection takes too long.
     pub(super) async fn primary(&self) -> Result<Endpoint, Failure> {
-        let (shared, start) = (&self.shared, rt::boottime_now());
+        let shared = &self.shared;
+        let start = rt::boottime_now();
         shared.reconnect.notify_waiters();
+
         let limit = Self::DECISION_TIMEOUT.max(shared.url.discovery_time() * 2);
         while rt::boottime_now().saturating_since(start) < limit {
             let updated = shared.updated.notified();
@@ -129,6 +149,7 @@ impl Sentinels {
             }
             rt::timeout(Self::RECHECK, updated).await;
         }
+
         let message = format!("{}: the Sentinels have not chosen a primary yet", shared.at);
         Err(Failure { message, retire: true, ..error::unreachable("", "") })
     }
@@ -141,10 +162,12 @@ impl Sentinels {
     /// Adds what the Sentinels report to a failure. A running failover replaces its message,
     /// because the primary may well be reachable.
     pub(super) fn explain(&self, failure: Failure) -> Failure {
-        let (view, at) = (lock(&self.shared.view), &self.shared.at);
+        let at = &self.shared.at;
+        let view = lock(&self.shared.view);
         if !view.is_complete(rt::boottime_now()) {
             return failure;
         }
+
         let is_outage = failure.kind == StoreErrorKind::Unavailable;
         let message = match &view.primary {
             Some((host, port)) if !view.is_promoting => {
@@ -162,7 +185,7 @@ impl Sentinels {
         Failure { message, is_answered: true, ..failure }
     }
 
-    /// Returns whether `place` is still the server to use.
+    /// Returns whether `endpoint` is still the server to use.
     pub(super) fn is_primary(&self, endpoint: &Endpoint) -> bool {
         let primary = lock(&self.shared.view).primary.clone();
         primary.is_some_and(|(host, port)| *endpoint == Endpoint::Tcp(host, port))
@@ -177,11 +200,15 @@ impl Shared {
         let result = change(&mut view);
         let is_deposed = before.is_some() && view.primary != before;
         drop(view);
+
         if is_deposed {
             let routers = lock(&self.routers).clone();
-            routers.iter().filter_map(Weak::upgrade).for_each(|router| router.depose());
+            for router in routers.iter().filter_map(Weak::upgrade) {
+                router.depose();
+            }
             tracing::debug!(store = self.at, "the Sentinels are replacing the primary");
         }
+
         self.updated.notify_waiters();
         result
     }
@@ -190,35 +217,46 @@ impl Shared {
     fn decision(&self, start: Moment) -> Option<Result<Endpoint, Failure>> {
         let view = lock(&self.view);
         if view.is_complete(rt::boottime_now()) {
-            return view.primary.clone().map(|(host, port)| Ok(Endpoint::Tcp(host, port)));
+            let (host, port) = view.primary.clone()?;
+            return Some(Ok(Endpoint::Tcp(host, port)));
         }
-        let (mut causes, mut kinds) = (Vec::new(), Vec::new());
+
+        let mut causes = Vec::new();
+        let mut kinds = Vec::new();
         for member in &view.members {
-            let (failure, _) = member.failure.as_ref().filter(|(_, at)| *at >= start)?;
+            let (failure, failed_at) = member.failure.as_ref()?;
+            if *failed_at < start {
+                return None;
+            }
+
             let cause = if failure.cause.is_empty() { &failure.message } else { &failure.cause };
             let (host, port) = &member.address;
             causes.push(format!("{host}:{port}: {cause}"));
             kinds.push(failure.kind);
         }
-        let (kind, problem) = if kinds.iter().all(|kind| *kind == StoreErrorKind::Config) {
+
+        let (kind, problem) = self.summarise(&kinds);
+        let message = format!("{}: {problem}", self.at);
+        Some(Err(Failure { kind, message, ..error::unreachable("", &causes.join("; ")) }))
+    }
+
+    /// Describes the failures of all Sentinels as one problem.
+    fn summarise(&self, kinds: &[StoreErrorKind]) -> (StoreErrorKind, String) {
+        if kinds.iter().all(|kind| *kind == StoreErrorKind::Config) {
             let problem = format!("no Sentinel monitors the service {:?}", self.service.name);
             (StoreErrorKind::Config, problem)
         } else if kinds.contains(&StoreErrorKind::Denied) {
             let problem = "the Sentinels deny access; check sentinel_user and sentinel_pass";
             (StoreErrorKind::Denied, problem.to_owned())
         } else {
-            (
-                StoreErrorKind::Unavailable,
-                "no Sentinel is reachable; check that they are running".to_owned(),
-            )
-        };
-        let message = format!("{}: {problem}", self.at);
-        Some(Err(Failure { kind, message, ..error::unreachable("", &causes.join("; ")) }))
+            let problem = "no Sentinel is reachable; check that they are running";
+            (StoreErrorKind::Unavailable, problem.to_owned())
+        }
     }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().ignore_poison()
 }
 
 impl fmt::Debug for Sentinels {

@@ -39,8 +39,13 @@ impl Promotion {
     ///
     /// `info_age` is the time since the replica last told the Sentinel that it is one.
     pub(super) fn is_refused(&mut self, info_age: Option<Duration>, now: Moment) -> bool {
-        let heard = self.heard.filter(|heard| now.saturating_since(*heard) <= Self::SILENCE_MAX);
-        self.heard = heard.zip(info_age).map(|(heard, age)| heard.max(now.saturating_sub(age)));
+        self.heard = match (self.heard, info_age) {
+            (Some(heard), Some(age)) if now.saturating_since(heard) <= Self::SILENCE_MAX => {
+                Some(heard.max(now.saturating_sub(age)))
+            }
+            _ => None,
+        };
+
         let since = *self.since.get_or_insert(now);
         self.heard.is_some() && now.saturating_since(since) >= Self::PATIENCE
     }

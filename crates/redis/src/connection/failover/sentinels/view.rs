@@ -66,17 +66,18 @@ impl View {
 
     /// Adds a Sentinel. Returns `false` if it is already a member.
     pub(super) fn add(&mut self, address: &Address, now: Moment) -> bool {
-        let is_new = self.member(address).is_none();
-        if is_new {
-            self.members.push(Member {
-                address: address.clone(),
-                added: now,
-                report: None,
-                switched: Moment::START,
-                failure: None,
-            });
+        if self.member(address).is_some() {
+            return false;
         }
-        is_new
+
+        self.members.push(Member {
+            address: address.clone(),
+            added: now,
+            report: None,
+            switched: Moment::START,
+            failure: None,
+        });
+        true
     }
 
     /// Records a Sentinel's report.
@@ -86,9 +87,13 @@ impl View {
             member.switched = now;
         }
         member.report = Some((report, now));
+
         let took = now.saturating_since(member.added).min(Self::LATENCY_MAX);
         let has_failed = member.failure.take().is_some();
-        self.latency.get_or_insert(if has_failed { Duration::ZERO } else { took });
+        if self.latency.is_none() {
+            self.latency = Some(if has_failed { Duration::ZERO } else { took });
+        }
+
         self.decide();
     }
 
@@ -102,42 +107,55 @@ impl View {
 
     /// Removes a Sentinel that has not reported for a long time. Returns `true` if it did.
     pub(super) fn remove_if_gone(&mut self, address: &Address, now: Moment) -> bool {
-        let is_gone = self.member(address).is_some_and(|member| {
-            member.report.is_none() && now.saturating_since(member.added) >= Self::REPORT_TTL
-        });
-        self.members.retain(|member| !is_gone || member.address != *address);
+        let Some(member) = self.member(address) else { return false };
+
+        let is_gone =
+            member.report.is_none() && now.saturating_since(member.added) >= Self::REPORT_TTL;
+        if is_gone {
+            self.members.retain(|member| member.address != *address);
+        }
         is_gone
     }
 
     /// Returns whether a Sentinel is reachable and all others have had time to reply.
     pub(super) fn is_complete(&self, now: Moment) -> bool {
         let patience = Self::FIRST_REPORT + self.latency.unwrap_or_default();
-        let healthy = || self.members.iter().filter(|member| member.failure.is_none());
-        healthy().any(|member| member.report.is_some())
-            && healthy().all(|member| {
-                member.report.is_some() || now.saturating_since(member.added) >= patience
-            })
+
+        let mut has_report = false;
+        for member in self.members.iter().filter(|member| member.failure.is_none()) {
+            if member.report.is_some() {
+                has_report = true;
+            } else if now.saturating_since(member.added) < patience {
+                return false;
+            }
+        }
+        has_report
     }
 
     /// Follows the newest configuration. Keeps the previous decision if there are no reports.
     fn decide(&mut self) {
-        let reports = || {
-            let members = self.members.iter();
-            members.filter_map(|member| Some((&member.report.as_ref()?.0, member.switched)))
-        };
         // Everything after the phase only matters if the Sentinels hide their epochs.
-        let newest = reports().rev().max_by_key(|&(report, switched)| {
-            let votes = reports().filter(|(other, _)| other.primary == report.primary).count();
+        let newest = self.reports().rev().max_by_key(|&(report, switched)| {
+            let votes = self.reports().filter(|(other, _)| other.primary == report.primary).count();
             (report.epoch, &report.phase, switched, votes)
         });
-        if let Some((report, _)) = newest {
-            self.is_promoting = matches!(report.phase, Phase::Promoting(_));
-            self.primary = match &report.phase {
-                Phase::Stable => Some(report.primary.clone()),
-                Phase::Selecting => None,
-                Phase::Promoting(replica) => Some(replica.clone()),
-            };
-        }
+        let Some((report, _)) = newest else { return };
+
+        let is_promoting = matches!(report.phase, Phase::Promoting(_));
+        self.primary = match &report.phase {
+            Phase::Stable => Some(report.primary.clone()),
+            Phase::Selecting => None,
+            Phase::Promoting(replica) => Some(replica.clone()),
+        };
+        self.is_promoting = is_promoting;
+    }
+
+    /// Returns each report, with the time at which its Sentinel last named another primary.
+    fn reports(&self) -> impl DoubleEndedIterator<Item = (&Report, Moment)> {
+        self.members.iter().filter_map(|member| {
+            let (report, _) = member.report.as_ref()?;
+            Some((report, member.switched))
+        })
     }
 
     fn member(&mut self, address: &Address) -> Option<&mut Member> {

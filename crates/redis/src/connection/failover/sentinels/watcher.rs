@@ -34,9 +34,14 @@ pub(super) fn spawn(shared: &Arc<Shared>, address: Address, id: Option<String>) 
             let reconnect = shared.reconnect.notified();
             let now = rt::boottime_now();
             shared.update(|view| view.fail(&address, failure, now));
-            if id.is_some() && shared.update(|view| view.remove_if_gone(&address, now)) {
-                return;
+
+            if id.is_some() {
+                let is_removed = shared.update(|view| view.remove_if_gone(&address, now));
+                if is_removed {
+                    return;
+                }
             }
+
             rt::timeout(RECONNECT, reconnect).await;
         }
     });
@@ -54,6 +59,7 @@ async fn watch(
     if let Some(id) = id {
         client.verify(id).await?;
     }
+
     let mut promotion = Promotion::default();
     // The subscription is sent first, so no event falls between it and the report.
     let (is_subscribed, peers, report) =
@@ -63,10 +69,12 @@ async fn watch(
         notice::once(&shared.at, NO_EVENTS);
     }
     discover(shared, peers);
+
     let mut discovered = rt::boottime_now();
     let mut is_due = false;
     loop {
         shared.update(|view| view.report(address, report.clone(), rt::boottime_now()));
+
         let period = if is_subscribed && report.phase == Phase::Stable { HEARTBEAT } else { POLL };
         let poll = async {
             if !is_due {
@@ -78,16 +86,20 @@ async fn watch(
             }
             client.report(Some(&report), &mut promotion).await
         };
+
         // An event cancels the query in flight, whose reply may be older than the event.
-        (report, is_due) = rt::select! {
+        rt::select! {
             biased;
             Some(event) = events.recv() => {
                 promotion.restart();
                 report.phase = event.unwrap_or(report.phase);
-                (report, true)
+                is_due = true;
             }
-            polled = poll => (polled?, false),
-        };
+            polled = poll => {
+                report = polled?;
+                is_due = false;
+            }
+        }
     }
 }
 
@@ -95,7 +107,9 @@ async fn watch(
 fn discover(shared: &Arc<Shared>, peers: Vec<Peer>) {
     let now = rt::boottime_now();
     for Peer { address, id } in peers {
-        if shared.update(|view| view.members.len() < MEMBERS_MAX && view.add(&address, now)) {
+        let is_added =
+            shared.update(|view| view.members.len() < MEMBERS_MAX && view.add(&address, now));
+        if is_added {
             spawn(shared, address, Some(id));
         }
     }
