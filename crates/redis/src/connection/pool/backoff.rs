@@ -41,9 +41,10 @@ impl Backoff {
     /// Returns the last failure if it is recent enough to explain why there is no connection.
     pub(super) fn recent_failure(&self) -> Option<Failure> {
         const RECENT: Duration = Duration::from_secs(1);
-        self.last_failure
-            .clone()
-            .filter(|_| rt::boottime_now().saturating_since(self.not_before) < RECENT)
+
+        let failure = self.last_failure.as_ref()?;
+        let age = rt::boottime_now().saturating_since(self.not_before);
+        if age < RECENT { Some(failure.clone()) } else { None }
     }
 
     pub(super) fn failed(&mut self, failure: Failure) {

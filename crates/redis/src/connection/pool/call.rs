@@ -2,11 +2,14 @@
 
 use std::{
     borrow::Cow,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use fencelock_core::Moment;
-use fencelock_store::{Outcome, StoreError, StoreErrorKind, rt};
+use fencelock_store::{
+    Outcome, StoreError, StoreErrorKind,
+    rt::{self, IgnorePoison},
+};
 use redis::Value;
 
 use super::{manager::ConnectionManager, target::Target};
@@ -14,7 +17,7 @@ use crate::{
     config::tls,
     connection::{
         restart_guard::RestartGuard,
-        session::{ChannelGuard, Response, ServerInfo, Session},
+        session::{ChannelGuard, Response, Session},
         transport::{
             replica::Replica,
             subscribers::{ChannelKind, Subscriber},
@@ -142,11 +145,13 @@ impl<'a> Call<'a> {
         if !self.manager.queue.is_empty() || request.asking {
             return Ok(None);
         }
+
         let Some(session) = self.usable(request.order) else { return Ok(None) };
         self.check(&session, request)?;
         if !self.is_admitted(&session, request) {
             return Ok(None);
         }
+
         self.mark_sent(&session);
         let (command, by_text) = request.on(session.known(), self.allowed(), form);
         Ok(Some(Prepared { session, command, by_text }))
@@ -185,47 +190,47 @@ impl<'a> Call<'a> {
             let failure = error::unreachable(self.at(), "the connection was lost");
             return Err(Failure { retire: true, ..failure });
         }
+
         self.check(&session, request)?;
         entry.hold(self.admit(&session, request)).await?;
+
         self.mark_sent(&session);
         let (command, by_text) = request.on(session.known(), self.allowed(), form);
-        let asking = match request.asking {
-            true => session.send_asking(&command),
-            false => session.send(&command),
-        };
+        let pending =
+            if request.asking { session.send_asking(&command) } else { session.send(&command) };
         // The request is submitted, so the queued callers can follow it.
         entry.open();
         drop(command);
-        let reply = asking.await;
+
+        let reply = pending.await;
         self.receive(&session, request, by_text, reply).await
     }
 
     fn usable(&self, order: Order) -> Option<Arc<Session>> {
-        let session = self.manager.live().filter(|session| !session.needs_check())?;
-        let silent =
-            order == Order::Any && session.is_suspect() && session.is_silent(rt::boottime_now());
-        (!silent).then_some(session)
+        let session = self.manager.live()?;
+        if session.needs_check() {
+            return None;
+        }
+        if order == Order::Any && session.is_suspect() && session.is_silent(rt::boottime_now()) {
+            return None;
+        }
+        Some(session)
     }
 
     /// Fails if the server is known to be unusable for this request.
     fn check(&self, session: &Arc<Session>, request: &Request) -> Result<(), Failure> {
         session.retry_failed_info();
-        let is_unusable = |server_info: &&Arc<ServerInfo>| {
-            !server_info.is_enough_for(request) && !server_info.may_redirect(request)
-        };
-        match session
-            .known_server_info()
-            .filter(is_unusable)
-            .and_then(|reported| reported.refusal(self.at()))
-        {
-            Some(refusal) => {
-                if refusal.retire {
-                    session.retire();
-                }
-                Err(refusal)
-            }
-            None => Ok(()),
+
+        let Some(server_info) = session.known_server_info() else { return Ok(()) };
+        if server_info.is_enough_for(request) || server_info.may_redirect(request) {
+            return Ok(());
         }
+
+        let Some(refusal) = server_info.refusal(self.at()) else { return Ok(()) };
+        if refusal.retire {
+            session.retire();
+        }
+        Err(refusal)
     }
 
     /// Returns whether the request can be sent on this session without further checks.
@@ -243,7 +248,10 @@ impl<'a> Call<'a> {
 
     /// Returns the restart guard if one is configured and the request must pass it.
     fn guard_for(&self, request: &Request) -> Option<&'a RestartGuard> {
-        self.target.guard.as_ref().filter(|_| request.admission != Admission::Any)
+        if request.admission == Admission::Any {
+            return None;
+        }
+        self.target.guard.as_ref()
     }
 
     /// Records that the call waits on this connection, although its request is still unsent.
@@ -267,40 +275,44 @@ impl<'a> Call<'a> {
         by_text: bool,
         reply: Result<Value, Broken>,
     ) -> Result<Sent, Failure> {
-        match reply {
-            Ok(value) => {
-                session.mark_responsive();
-                request.learn(session.known(), by_text, &value);
-                let server_info = session.server_info().await;
-                let is_enough = server_info.is_enough_for(request);
-                if let Some(replica) = server_info.untrusted_replica(request) {
-                    if !is_redirection(&value) {
-                        return Err(self.replica_failure(session, replica).await);
-                    }
-                    return Ok(Ok(Response::new(value, server_info, by_text, session)));
-                }
-                // An old server may understand a request by chance; it must not hold a lock.
-                match server_info.refusal(self.at()).filter(|_| !is_enough) {
-                    Some(refusal) if matches!(value, Value::ServerError(_)) => Err(refusal),
-                    Some(refusal) => Err(Failure { outcome: Outcome::Unknown, ..refusal }),
-                    None => Ok(Ok(Response::new(value, server_info, by_text, session))),
-                }
-            }
+        let value = match reply {
+            Ok(value) => value,
             Err(error) => {
                 session.retire();
                 tracing::debug!(store = self.at(), %error, "lost the connection to the store");
-                Ok(Err(error::from_transport(&error, self.at())))
+                return Ok(Err(error::from_transport(&error, self.at())));
             }
+        };
+        session.mark_responsive();
+        request.learn(session.known(), by_text, &value);
+
+        let server_info = session.server_info().await;
+        if let Some(replica) = server_info.untrusted_replica(request) {
+            if !is_redirection(&value) {
+                return Err(self.replica_failure(session, replica).await);
+            }
+            return Ok(Ok(Response::new(value, server_info, by_text, session)));
         }
+
+        // An old server may understand a request by chance; it must not hold a lock.
+        if !server_info.is_enough_for(request)
+            && let Some(mut refusal) = server_info.refusal(self.at())
+        {
+            if !matches!(value, Value::ServerError(_)) {
+                refusal.outcome = Outcome::Unknown;
+            }
+            return Err(refusal);
+        }
+
+        Ok(Ok(Response::new(value, server_info, by_text, session)))
     }
 
     /// Builds the failure for any reply from a replica, whose state may be stale.
     async fn replica_failure(&self, session: &Arc<Session>, replica: &Replica) -> Failure {
         // Nothing was written if the server was the same read-only replica before and after.
-        let outcome = match session.is_still(replica).await {
-            true => Outcome::NotDone,
-            false => Outcome::Unknown,
-        };
+        let wrote_nothing = session.is_still(replica).await;
+        let outcome = if wrote_nothing { Outcome::NotDone } else { Outcome::Unknown };
+
         self.retire();
         Failure { outcome, ..replica.refusal(self.at()) }
     }
@@ -314,27 +326,32 @@ impl<'a> Call<'a> {
         if let Some(session) = &progress.session {
             session.unanswered(progress.sent_when_suspect, now);
         }
+
         if !progress.was_sent
             && let Some(error) = self.target.missing_prerequisite()
         {
             return error;
         }
-        let timeout = match (progress.was_sent, &self.target.server.url.tls) {
-            (false, Some(_)) => tls::overdue(self.at()),
-            (was_sent, _) => error::overdue(self.at(), was_sent),
+
+        let timeout = if !progress.was_sent && self.target.server.url.tls.is_some() {
+            tls::overdue(self.at())
+        } else {
+            error::overdue(self.at(), progress.was_sent)
         };
-        let recent = self.manager.backoff().recent_failure().filter(|_| is_connecting);
-        let failure = recent.unwrap_or_else(|| Failure {
-            message: timeout.to_string(),
-            ..error::unreachable("", "")
-        });
+        let recent = self.manager.backoff().recent_failure();
+        let mut failure = match recent {
+            Some(recent) if is_connecting => recent,
+            _ => Failure { message: timeout.to_string(), ..error::unreachable("", "") },
+        };
         // The running attempt may still succeed, so even an earlier denial is transient here.
-        let (kind, outcome) = (StoreErrorKind::Unavailable, timeout.outcome());
-        let error = self.target.router.explain(Failure { kind, outcome, ..failure }).into();
+        failure.kind = StoreErrorKind::Unavailable;
+        failure.outcome = timeout.outcome();
+
+        let error = self.target.router.explain(failure).into();
         if self.target.has_just_started() { StoreError::pending(error) } else { error }
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock().ignore_poison()
     }
 }

@@ -12,7 +12,7 @@ use std::{
     future::poll_fn,
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicU8, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
@@ -20,7 +20,7 @@ use std::{
 };
 
 use fencelock_core::Moment;
-use fencelock_store::rt;
+use fencelock_store::rt::{self, IgnorePoison};
 use futures_util::task::AtomicWaker;
 
 /// How often waiting callers look for entries that are no longer polled.
@@ -64,9 +64,9 @@ impl Relay {
 
     /// Moves on from the stage `from`, and returns the previous stage.
     fn advance(&self, from: u8) -> u8 {
-        let (Ok(stage) | Err(stage)) =
-            self.stage.compare_exchange(from, from + 1, Ordering::AcqRel, Ordering::Acquire);
-        stage
+        match self.stage.compare_exchange(from, from + 1, Ordering::AcqRel, Ordering::Acquire) {
+            Ok(previous) | Err(previous) => previous,
+        }
     }
 }
 
@@ -97,10 +97,16 @@ impl ConnectQueue {
     pub(crate) async fn enter(&self) -> Entry<'_> {
         let entry = self.join();
         let turn = async {
-            while rt::first(poll_fn(|_| entry.poll_turn()), rt::sleep(SWEEP)).await.is_none() {
+            loop {
+                let reached_head =
+                    rt::first(poll_fn(|_| entry.poll_turn()), rt::sleep(SWEEP)).await;
+                if reached_head.is_some() {
+                    break;
+                }
                 self.sweep(rt::boottime_now());
             }
         };
+
         entry.hold(turn).await;
         entry
     }
@@ -108,7 +114,8 @@ impl ConnectQueue {
     fn join(&self) -> Entry<'_> {
         self.change(false, |state| {
             state.last += 1;
-            let (number, relay) = (state.last, Arc::<Relay>::default());
+            let number = state.last;
+            let relay = Arc::<Relay>::default();
             state.waiters.push_back(Waiter { number, relay: Arc::clone(&relay), is_parked: false });
             Entry { queue: self, number, relay, is_open: false }
         })
@@ -129,19 +136,26 @@ impl ConnectQueue {
         let mut state = self.state();
         let result = change(&mut state);
         self.count.store(state.waiters.len(), Ordering::Release);
-        let next = state.waiters.iter_mut().take(if is_open { usize::MAX } else { 1 });
-        let unpark = |waiter: &mut Waiter| {
-            std::mem::take(&mut waiter.is_parked).then(|| Arc::clone(&waiter.relay))
-        };
-        let next: Vec<_> = next.filter_map(unpark).collect();
+
+        let count = if is_open { usize::MAX } else { 1 };
+        let mut unparked = Vec::new();
+        for waiter in state.waiters.iter_mut().take(count) {
+            if waiter.is_parked {
+                waiter.is_parked = false;
+                unparked.push(Arc::clone(&waiter.relay));
+            }
+        }
         drop(state);
-        next.into_iter().for_each(Wake::wake);
+
+        for relay in unparked {
+            relay.wake();
+        }
         result
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         // No critical section can panic and leave the state inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().ignore_poison()
     }
 }
 
@@ -155,7 +169,9 @@ impl Entry<'_> {
     /// Awaits `future` while the queue watches that the caller is still polled. The owner of an
     /// entry must await everything through this method.
     pub(crate) async fn hold<F: Future>(&self, future: F) -> F::Output {
-        let (mut future, waker) = (pin!(future), Waker::from(Arc::clone(&self.relay)));
+        let mut future = pin!(future);
+        let waker = Waker::from(Arc::clone(&self.relay));
+
         poll_fn(|context| {
             self.relay.caller.register(context.waker());
             self.relay.stage.store(Relay::POLLED, Ordering::Release);
@@ -185,7 +201,8 @@ impl Entry<'_> {
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
         self.queue.change(self.is_open, |state| {
-            state.position(self.number).and_then(|index| state.waiters.remove(index))
+            let index = state.position(self.number)?;
+            state.waiters.remove(index)
         });
     }
 }

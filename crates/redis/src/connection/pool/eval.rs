@@ -24,36 +24,28 @@ impl Request {
         first: Option<Received>,
     ) -> Result<Response, Failure> {
         let mut response = send_with_retry(call, self, Form::Usual, first).await?;
+
         if let Some(form) = self.other_form(&response) {
             let first = response;
             // Even if this copy fails, an earlier one may have executed.
-            let after = |failure: Failure| match first.resent {
-                true => Failure { outcome: Outcome::Unknown, ..failure },
-                false => failure,
+            let after_first = |mut failure: Failure| {
+                if first.resent {
+                    failure.outcome = Outcome::Unknown;
+                }
+                failure
             };
+
             // Boxed, because this rare path would double the size of the future.
-            response = Box::pin(send_with_retry(call, self, form, None)).await.map_err(after)?;
+            response =
+                Box::pin(send_with_retry(call, self, form, None)).await.map_err(after_first)?;
             response.resent |= first.resent;
-            match (form, &response.value) {
-                // The server allows `EVALSHA`, but the script cannot be loaded.
-                (Form::Hash, Value::ServerError(refused)) if refused.code() == "NOSCRIPT" => {
-                    return Err(after(no_eval(&first.value, call.at())));
-                }
-                (Form::Hash, value) if !refuses(value, "evalsha") => {
-                    call.allowed().set(EvalSupport::HASH_ONLY);
-                }
-                (Form::Text, value) if !refuses(value, "eval") => {
-                    call.allowed().set(match refuses(&first.value, "evalsha") {
-                        true => EvalSupport::TEXT_ONLY,
-                        false => EvalSupport::BOTH,
-                    });
-                }
-                _ => {}
-            }
+            learn_support(call, form, &first.value, &response.value).map_err(after_first)?;
         }
+
         if !matches!(response.value, Value::ServerError(_)) {
             return Ok(response);
         }
+
         let mut failure = self.failure(&response.value, call);
         if let Some(mut request) = self.permission_check(&failure)
             && let Ok(response) =
@@ -61,6 +53,7 @@ impl Request {
         {
             failure = acl::named(failure, &response.value, call.at());
         }
+
         if response.resent {
             // This copy was rejected, but the outcome of the first is unknown.
             failure.outcome = Outcome::Unknown;
@@ -75,21 +68,27 @@ impl Request {
             return None;
         }
         let Value::ServerError(refused) = &response.value else { return None };
+
         if response.by_text {
-            return refuses(&response.value, "eval").then_some(Form::Hash);
+            refuses(&response.value, "eval").then_some(Form::Hash)
+        } else if refused.code() == "NOSCRIPT" || refuses(&response.value, "evalsha") {
+            Some(Form::Text)
+        } else {
+            None
         }
-        (refused.code() == "NOSCRIPT" || refuses(&response.value, "evalsha")).then_some(Form::Text)
     }
 
     fn failure(&self, value: &Value, call: &Call<'_>) -> Failure {
         let Value::ServerError(refused) = value else {
             return error::decode_error(call.at(), "no error");
         };
+
         let text = refused.details().unwrap_or_default();
         let failure = error::from_server(refused.code(), text, call.at());
         if failure.retire {
             call.retire();
         }
+
         if !self.is_script() {
             return failure;
         }
@@ -104,6 +103,34 @@ impl Request {
         }
         failure
     }
+}
+
+/// Records which script commands the server allows, from its replies to the first copy of a request
+/// and to a retry in `form`. Fails if the script cannot be loaded.
+fn learn_support(
+    call: &Call<'_>,
+    form: Form,
+    first: &Value,
+    retried: &Value,
+) -> Result<(), Failure> {
+    let support = match (form, retried) {
+        // The server allows `EVALSHA`, but the script cannot be loaded.
+        (Form::Hash, Value::ServerError(refused)) if refused.code() == "NOSCRIPT" => {
+            return Err(no_eval(first, call.at()));
+        }
+        (Form::Hash, _) if !refuses(retried, "evalsha") => EvalSupport::HASH_ONLY,
+        (Form::Text, _) if !refuses(retried, "eval") => {
+            if refuses(first, "evalsha") {
+                EvalSupport::TEXT_ONLY
+            } else {
+                EvalSupport::BOTH
+            }
+        }
+        _ => return Ok(()),
+    };
+
+    call.allowed().set(support);
+    Ok(())
 }
 
 /// Sends a request, and resends an idempotent one if the connection breaks. `first` is the result
@@ -122,6 +149,7 @@ async fn send_with_retry(
             }
             None => call.send(request, form).await,
         };
+
         match sent {
             Ok(Ok(response)) => return Ok(Response { resent, ..response }),
             // Resend only once: a second break within one call is unlikely to be transient.
@@ -161,6 +189,7 @@ fn refuses(value: &Value, command: &str) -> bool {
     let text = refused.details().unwrap_or_default();
     let before = text.split(", with args").next().unwrap_or_default();
     let mut words = before.split(|c: char| !c.is_ascii_alphanumeric());
+
     let says_no = refused.code() == "NOPERM" || before.contains("unknown command");
     says_no && words.any(|word| word.eq_ignore_ascii_case(command))
 }

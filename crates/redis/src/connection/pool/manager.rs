@@ -1,11 +1,11 @@
 //! Keeps one runtime's session open: queues callers, spawns the connect task and backs off.
 
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
+    Arc, Mutex, MutexGuard,
     atomic::{AtomicBool, Ordering},
 };
 
-use fencelock_store::rt;
+use fencelock_store::rt::{self, IgnorePoison};
 
 use super::{
     backoff::{Backoff, Dialled},
@@ -32,8 +32,9 @@ pub(super) struct ConnectionManager {
 impl ConnectionManager {
     /// Returns whether the manager is connected or connecting.
     pub(super) fn is_alive(&self) -> bool {
-        let attempt = self.backoff().attempt.as_ref().is_some_and(|a| a.has_changed().is_ok());
-        self.live().is_some() || attempt
+        let is_connecting =
+            self.backoff().attempt.as_ref().is_some_and(|attempt| attempt.has_changed().is_ok());
+        self.live().is_some() || is_connecting
     }
 
     /// Drops the connection.
@@ -53,7 +54,8 @@ impl ConnectionManager {
         }
 
         let live = slot.as_ref().map(Arc::clone);
-        drop((slot, ended));
+        drop(slot);
+        drop(ended);
         live
     }
 
@@ -68,11 +70,11 @@ impl ConnectionManager {
     }
 
     fn slot(&self) -> MutexGuard<'_, Option<Arc<Session>>> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+        self.session.lock().ignore_poison()
     }
 
     pub(super) fn backoff(&self) -> MutexGuard<'_, Backoff> {
-        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backoff.lock().ignore_poison()
     }
 
     /// Waits for the attempt that runs, or starts one.
@@ -80,6 +82,7 @@ impl ConnectionManager {
         let mut attempt = self.attempt(target);
         let ended =
             || Err(error::unreachable(&target.server.at, "the connection's runtime has shut down"));
+
         match attempt.wait_for(Option::is_some).await {
             Ok(result) => result.clone().unwrap_or_else(ended),
             Err(_) => {
@@ -97,21 +100,26 @@ impl ConnectionManager {
         if let Some(attempt) = &backoff.attempt {
             return attempt.clone();
         }
+
         let (sender, receiver) = rt::sync::watch::channel(None);
         backoff.attempt = Some(receiver.clone());
         let pause = backoff.not_before.saturating_since(rt::boottime_now());
         drop(backoff);
-        let (manager, target) = (Arc::clone(self), Arc::clone(target));
+
+        let manager = Arc::clone(self);
+        let target = Arc::clone(target);
         // Outside a runtime the sender is dropped, which the receiver reports.
         rt::try_spawn(async move {
             if !pause.is_zero() {
                 rt::sleep(pause).await;
             }
+
             let dial = || target.dial(&manager.demoted);
             let result = match manager.live().filter(|session| session.needs_check()) {
                 Some(idle) => Box::pin(idle.check_or_replace(dial)).await,
                 None => dial().await,
             };
+
             let session = result.as_ref().ok().map(Arc::clone);
             let mut load_info = session.as_ref().map(|session| Box::pin(session.load_info()));
             // Send `INFO` before any caller can use the connection.
@@ -119,15 +127,19 @@ impl ConnectionManager {
                 Some(load_info) => rt::once(load_info.as_mut()).await.is_some(),
                 None => true,
             };
+
             manager.settle(&result);
             let result = result.map_err(|failure| target.router.explain(failure));
             // All callers may have been cancelled.
             let _ = sender.send(Some(result));
-            if let Some(load_info) = load_info.filter(|_| !info_loaded) {
+
+            if let Some(load_info) = load_info
+                && !info_loaded
+            {
                 load_info.await;
             }
-            if let Some(session) = session {
-                manager.info_loaded(&session, &target.server.at);
+            if let Some(session) = &session {
+                manager.info_loaded(session, &target.server.at);
             }
         });
         receiver
@@ -151,6 +163,7 @@ impl ConnectionManager {
         if session.known_server_info().is_some_and(|server_info| server_info.is_garnet) {
             notice::once(at, notice::GARNET);
         }
+
         let mut backoff = self.backoff();
         match session.known_server_info().and_then(|server_info| server_info.replica.as_ref()) {
             Some(replica) => backoff.failed(replica.refusal(at)),

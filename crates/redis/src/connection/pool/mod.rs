@@ -16,14 +16,17 @@ mod target;
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::{Clock, Failovers, Outcome, StoreError, StoreErrorKind, rt};
+use fencelock_store::{
+    Clock, Failovers, Outcome, StoreError, StoreErrorKind,
+    rt::{self, IgnorePoison},
+};
 
 pub(crate) use self::connect_queue::ConnectQueue;
 use self::{
@@ -80,7 +83,8 @@ impl Pool {
         guard: Option<RestartGuard>,
         scripts: &[&'static Script],
     ) -> Result<Self, StoreError> {
-        let target = Arc::new(Target::new(Server::new(url, role, scripts)?, guard));
+        let server = Server::new(url, role, scripts)?;
+        let target = Arc::new(Target::new(server, guard));
         Ok(Self { managers: Mutex::default(), target, closed: AtomicBool::new(false) })
     }
 
@@ -130,7 +134,9 @@ impl Pool {
     /// error while that or the first credentials fetch is running.
     pub(crate) fn look_up(&self) -> Option<StoreError> {
         let url = &self.target.server.url;
-        dns::names(&url.endpoint, &url.network).for_each(|(_, lookup)| lookup.start());
+        for (_, lookup) in dns::names(&url.endpoint, &url.network) {
+            lookup.start();
+        }
         self.target.missing_prerequisite().filter(StoreError::is_pending)
     }
 
@@ -161,22 +167,25 @@ impl Pool {
         let left = self.left(clock, by)?;
         let call = Call::new(self.manager()?, &self.target);
         let mut first = None;
+
         // The fast path sends one request, gets a successful reply and reads the clock once, where
         // `Clock::timeout_at` reads it twice. All other paths are boxed to keep this future small.
         let is_short = left <= Self::ONE_TIMER;
         let prepared = if is_short { call.try_prepare(request)? } else { None };
         if let Some(Prepared { session, command, by_text }) = prepared {
-            let asking = session.send_until(&command, by);
+            let pending = session.send_until(&command, by);
             drop(command);
-            let reply = asking.await;
+            let reply = pending.await;
             if let Err(Broken::Overdue) = reply {
                 return Err(call.overdue(clock.now()).into());
             }
+
             match call.try_complete(&session, request, by_text, reply) {
                 Ok(response) => return Ok(response),
                 Err(reply) => first = Some(Received { session, by_text, reply }),
             }
         }
+
         let asked = self.follow(request, &call, first);
         match Box::pin(clock.timeout_at(by, asked)).await {
             Some(result) => result.map_err(NoResponse::from),
@@ -191,7 +200,9 @@ impl Pool {
         call: &Call<'_>,
         mut first: Option<Received>,
     ) -> Result<Response, Failure> {
-        let (mut times, mut resent) = (0, false);
+        let mut times = 0;
+        let mut resent = false;
+
         loop {
             match request.send(call, first.take()).await {
                 Ok(response) => {
@@ -205,6 +216,7 @@ impl Pool {
                         why = failure.message,
                         "retrying the request"
                     );
+
                     if times > 0 {
                         rt::sleep(Router::PAUSE).await;
                     }
@@ -233,10 +245,12 @@ impl Pool {
             let message = format!("{} was used outside a tokio runtime", self.at());
             return Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message));
         };
+
         let mut managers = self.managers();
         if let Some((_, manager)) = managers.iter().find(|(known, _)| *known == id) {
             return Ok(Arc::clone(manager));
         }
+
         if !rt::has_io() {
             let message = format!(
                 "{} was used on a tokio runtime without I/O; build the runtime with `enable_all`",
@@ -244,11 +258,13 @@ impl Pool {
             );
             return Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message));
         }
+
         // New runtimes are rare, so this is a cheap time to remove those that have ended.
         managers.retain(|(_, manager)| manager.is_alive());
         if managers.len() >= Self::RUNTIMES_MAX {
             managers.remove(0);
         }
+
         let manager = Arc::new(ConnectionManager::default());
         managers.push((id, Arc::clone(&manager)));
         Ok(manager)
@@ -256,7 +272,7 @@ impl Pool {
 
     fn managers(&self) -> MutexGuard<'_, Vec<(rt::RuntimeId, Arc<ConnectionManager>)>> {
         // No critical section can panic and leave the state inconsistent.
-        self.managers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.managers.lock().ignore_poison()
     }
 }
 

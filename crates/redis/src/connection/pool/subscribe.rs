@@ -32,11 +32,13 @@ impl Pool {
     ) -> Result<ChannelGuard, NoResponse> {
         self.left(clock, by)?;
         let call = Call::new(self.manager()?, &self.target);
+
         // Publish first, while the channel has no subscriber. If this user's scripts cannot
         // publish, no wakeup would ever arrive.
         let mut probe = Command::with_capacity(3, 64);
         probe.arg(kind.publish()).arg(channel).arg("");
         let _ = self.subscription_request(&call, probe, clock, by).await?;
+
         self.subscribe(&call, kind, (channel, subscriber), clock, by).await
     }
 
@@ -64,12 +66,13 @@ impl Pool {
     ) -> Result<ChannelGuard, NoResponse> {
         let mut command = Command::with_capacity(2, 64);
         command.arg(kind.subscribe()).arg(channel);
+
         let response = self.subscription_request(call, command, clock, by).await?;
         if !matches!(response.value, Value::Push { .. }) {
-            return Err(
-                error::decode_error(self.at(), "an invalid subscription confirmation").into()
-            );
+            let failure = error::decode_error(self.at(), "an invalid subscription confirmation");
+            return Err(failure.into());
         }
+
         let subscription = call.listen(kind, channel, subscriber);
         subscription.ok_or_else(|| error::unreachable(self.at(), "the connection was lost").into())
     }
@@ -87,6 +90,7 @@ impl Pool {
         // there.
         let mut request = Request::command(command, Resend::Idempotent, Order::Any)
             .admission(Admission::Granting);
+
         match Box::pin(clock.timeout_at(by, self.follow(&mut request, call, None))).await {
             Some(Ok(response)) => Ok(response),
             Some(Err(failure)) => {

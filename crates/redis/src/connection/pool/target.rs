@@ -2,11 +2,14 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
-use fencelock_store::{StoreError, StoreErrorKind, rt};
+use fencelock_store::{
+    StoreError, StoreErrorKind,
+    rt::{self, IgnorePoison},
+};
 
 use crate::{
     config::url::Endpoint,
@@ -47,31 +50,29 @@ impl Target {
         let destination = self.router.destination(&server.url, &server.at).await?;
         let endpoint = &destination.endpoint;
         self.dialled().clone_from(endpoint);
+
         let default = self.router.dial_within(Session::DIAL_WITHIN);
         let limit = server.url.network.dial_timeout.unwrap_or(default);
         // With Sentinel, a retry may be directed to a working server.
-        let named = |failure: Failure| Failure {
+        let retryable = |failure: Failure| Failure {
             retire: failure.retire || self.router.must_be_primary(),
             ..failure
         };
-        demoted.check(endpoint, server).await.map_err(named)?;
-        let second = async {
+        demoted.check(endpoint, server).await.map_err(retryable)?;
+
+        let attempt = || self.open(endpoint, limit, demoted);
+        let second_is_due = async {
             if limit > Self::SECOND_ATTEMPT_AFTER {
                 rt::sleep(Self::SECOND_ATTEMPT_AFTER).await;
-                if let Ok(session) = Box::pin(self.open(endpoint, limit, demoted)).await {
-                    return session;
-                }
+            } else {
+                std::future::pending::<()>().await;
             }
-            std::future::pending().await
         };
-        let session = rt::select! {
-            biased;
-            first = self.open(endpoint, limit, demoted) => first.map_err(named)?,
-            second = second => second,
-        };
+        let session = rt::with_second_attempt(attempt, second_is_due).await.map_err(retryable)?;
+
         self.router.take(&destination, &session, &server.at).map_err(|failure| {
             // Do not retry once the store is closed.
-            if failure.kind == StoreErrorKind::Closed { failure } else { named(failure) }
+            if failure.kind == StoreErrorKind::Closed { failure } else { retryable(failure) }
         })?;
         Ok(session)
     }
@@ -85,6 +86,7 @@ impl Target {
     ) -> Result<Arc<Session>, Failure> {
         let server = &self.server;
         let (session, is_replica) = Session::connect(server, endpoint, limit).await?;
+
         // A cluster's replica supplies slot maps and redirections.
         if is_replica && server.role == Role::Standalone {
             rt::timeout(limit, session.load_info()).await;
@@ -94,15 +96,18 @@ impl Target {
             }
         }
         demoted.forget();
+
         if self.router.must_be_primary() {
-            let reported = rt::timeout(limit, session.verify_primary(&server.at)).await;
-            reported.unwrap_or_else(|| Err(error::unreachable(&server.at, "timed out")))?;
+            match rt::timeout(limit, session.verify_primary(&server.at)).await {
+                Some(verified) => verified?,
+                None => return Err(error::unreachable(&server.at, "timed out")),
+            }
         }
         Ok(session)
     }
 
     fn dialled(&self) -> MutexGuard<'_, Endpoint> {
-        self.dialled.lock().unwrap_or_else(PoisonError::into_inner)
+        self.dialled.lock().ignore_poison()
     }
 
     /// Explains a timeout if the server's address or the credentials are still unknown.
@@ -110,15 +115,20 @@ impl Target {
         let dialled = self.dialled().clone();
         // One Sentinel with an address is enough to proceed.
         let is_needless = matches!(dialled, Endpoint::Sentinels(_)) && self.router.has_reports();
-        let unresolved =
-            dns::unresolved(&dialled, &self.server.url.network).filter(|_| !is_needless);
-        let (step, is_starting) = match unresolved {
-            Some((host, is_starting)) => (format!("the DNS lookup of {host}"), is_starting),
-            None => {
+
+        let (step, is_starting) = match dns::unresolved(&dialled, &self.server.url.network) {
+            Some((host, is_starting)) if !is_needless => {
+                (format!("the DNS lookup of {host}"), is_starting)
+            }
+            _ => {
                 let lookup = self.server.url.provider.as_ref()?.lookup();
-                lookup.is_starting().then(|| ("the credentials provider".to_owned(), true))?
+                if !lookup.is_starting() {
+                    return None;
+                }
+                ("the credentials provider".to_owned(), true)
             }
         };
+
         let message =
             format!("{} could not be reached in time: {step} has no result yet", self.server.at);
         let error = StoreError::unavailable(message);
@@ -128,10 +138,14 @@ impl Target {
     /// Returns whether a slow first DNS lookup or credentials fetch has only just ended.
     pub(super) fn has_just_started(&self) -> bool {
         let dialled = self.dialled().clone();
-        let hosts = [&self.server.url.endpoint, &dialled]
-            .map(|it| dns::names(it, &self.server.url.network));
-        hosts.into_iter().flatten().any(|(_, lookup)| lookup.has_just_started())
-            || self.server.url.provider.as_ref().is_some_and(|it| it.lookup().has_just_started())
+        let url = &self.server.url;
+        for endpoint in [&url.endpoint, &dialled] {
+            if dns::names(endpoint, &url.network).any(|(_, lookup)| lookup.has_just_started()) {
+                return true;
+            }
+        }
+
+        url.provider.as_ref().is_some_and(|provider| provider.lookup().has_just_started())
     }
 }
 
