@@ -46,6 +46,7 @@ impl Topology {
         let Endpoint::Cluster(seeds) = &url.endpoint else {
             return Pool::new(url, guard, scripts).map(Self::One);
         };
+
         let not_built = |what| Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, what));
         // The marker would be in one slot, but each node restarts independently.
         if guard.is_some() {
@@ -60,6 +61,7 @@ impl Topology {
                  fsync= from the URL",
             );
         }
+
         Cluster::new(url, seeds, scripts).map(Self::Cluster)
     }
 
@@ -136,6 +138,7 @@ impl Topology {
         if let Some(result) = scripted::next() {
             return result;
         }
+
         match self {
             Self::One(one) => one.execute(request, clock, by).await.map_err(StoreError::from),
             Self::Cluster(cluster) => {

@@ -34,16 +34,19 @@ where
     let mut answers: Vec<Option<A>> = vec![None; count];
     let mut last: Option<Reply<()>> = None;
     let mut failed: Option<StoreError> = None;
+
     let mut asked = stream::iter((0..groups.len()).map(&send)).buffered(AT_ONCE);
     let mut number = 0;
     while let Some(result) = asked.next().await {
         let group = &groups[number];
         number += 1;
+
         match result {
             Ok(reply) => {
                 for (index, response) in group.iter().zip(reply.answer) {
                     answers[*index] = Some(response);
                 }
+
                 let mut seen = Reply::new(()).with_incarnation(reply.incarnation);
                 seen.at = reply.at;
                 seen.started = reply.started;
@@ -53,12 +56,14 @@ where
             Err(error) => failed = failed.or(Some(error)),
         }
     }
+
     let Some(last) = last else {
         return match failed {
             Some(error) => Err(error),
             None => Ok(Reply::new(Vec::new())),
         };
     };
+
     let filled: Option<Vec<A>> =
         answers.into_iter().map(|response| response.or_else(|| missing.cloned())).collect();
     match filled {

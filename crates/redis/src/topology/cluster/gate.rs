@@ -1,9 +1,9 @@
 //! Queues requests until the first slot map arrives. Each runtime has one queue, so its requests
 //! are sent in the order in which they were first polled.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
-use fencelock_store::rt;
+use fencelock_store::rt::{self, IgnorePoison};
 
 use crate::connection::ConnectQueue;
 
@@ -15,17 +15,23 @@ pub(super) struct Gates(Mutex<Vec<(Option<rt::RuntimeId>, Weak<ConnectQueue>)>>)
 impl Gates {
     /// Returns this runtime's queue, unless the map is known and no caller could be overtaken.
     pub(super) fn queue(&self, is_known: bool) -> Option<Arc<ConnectQueue>> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.0.lock().ignore_poison();
         queues.retain(|(_, queue)| queue.strong_count() > 0);
+
         let id = rt::runtime_id();
-        let own = queues.iter().filter(|(known, _)| *known == id).find_map(|(_, it)| it.upgrade());
+        let own = queues
+            .iter()
+            .filter(|(runtime, _)| *runtime == id)
+            .find_map(|(_, queue)| queue.upgrade());
         if is_known {
             return own.filter(|queue| !queue.is_empty());
         }
-        own.or_else(|| {
-            let queue = Arc::default();
-            queues.push((id, Arc::downgrade(&queue)));
-            Some(queue)
-        })
+        if own.is_some() {
+            return own;
+        }
+
+        let queue = Arc::default();
+        queues.push((id, Arc::downgrade(&queue)));
+        Some(queue)
     }
 }

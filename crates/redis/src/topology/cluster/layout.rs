@@ -19,9 +19,13 @@ impl Cluster {
     pub(crate) async fn layout(&self, clock: &Clock, by: Moment) -> Result<Layout, StoreError> {
         self.check_open()?;
         self.shared.load(clock, by).await?;
-        let (map, nodes) = (self.shared.map().clone(), &self.shared.nodes);
+
+        let map = self.shared.map().clone();
+        let nodes = &self.shared.nodes;
         let primaries = map.primaries();
-        let replicas = map.members.iter().filter(|node| primaries.values().all(|it| it != *node));
+        let replicas =
+            map.members.iter().filter(|node| primaries.values().all(|primary| primary != *node));
+
         Ok(Layout {
             primaries: primaries.iter().map(|(slot, node)| (nodes.url(node), *slot)).collect(),
             replicas: replicas.map(|node| nodes.url(node)).collect(),

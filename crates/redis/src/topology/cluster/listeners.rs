@@ -11,14 +11,17 @@ use std::{
     collections::HashMap,
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use fencelock_core::{ListenerId, Moment};
-use fencelock_store::{Clock, StoreError, rt};
+use fencelock_store::{
+    Clock, StoreError,
+    rt::{self, IgnorePoison},
+};
 
 use super::{Cluster, redirect::Redirect};
 use crate::{
@@ -75,6 +78,7 @@ impl Cluster {
         });
         lock(&self.listeners.0).insert(id, Arc::clone(&state));
         let listener = Listener { id, all: Arc::clone(&self.listeners.0) };
+
         let primaries = Box::pin(self.primaries(clock, by)).await?;
         // A map without primaries is rejected, so there is always a slot.
         let slot = primaries.into_keys().next().unwrap_or_default();
@@ -97,21 +101,24 @@ impl Cluster {
         if let Some(server) = server {
             // A demoted primary still accepts subscriptions, but the new one does not count them
             // and would skip this listener's waiters as dead.
-            let is_stale = self.shared.map().primary(slot).is_some_and(|now| *now != server);
+            let is_stale =
+                self.shared.map().primary(slot).is_some_and(|primary| *primary != server);
             if is_stale {
                 state.subscriber.broken();
             }
             return;
         }
+
         let by = by.min(clock.now().saturating_add(Self::CHANNEL_WITHIN));
-        let made = clock.timeout_at(by, async {
+        let subscribing = clock.timeout_at(by, async {
             let _guard = state.subscribing.lock().await;
             if state.has(slot) {
                 return Ok(());
             }
             self.channel(&state, keys, (id, slot), clock, by).await
         });
-        match made.await {
+
+        match subscribing.await {
             Some(Ok(())) => {}
             Some(Err(error)) => {
                 tracing::debug!(store = self.at(), %error, "failed to subscribe to a slot's channel");
@@ -151,37 +158,38 @@ impl Cluster {
     ) -> Result<(), StoreError> {
         /// Allows for one stale map and one further migration.
         const TRIES: usize = 3;
+
         let channel = keys.channel(Some(slot), id);
         // This may differ from `slot` if the prefix has its own hash tag.
         let route = Route::Slot(slot_of(&channel));
+
         let mut failed = None;
         for _ in 0..TRIES {
             let node = self.primary(&route, clock, by).await?;
             let subscriber = Arc::clone(&state.subscriber) as Arc<dyn Subscriber>;
-            match node
-                .connections
-                .listen(ChannelKind::Sharded, &channel, subscriber, clock, by)
-                .await
-            {
-                Ok(subscription) => {
-                    let before = lock(&state.channels)
-                        .insert(slot, (subscription, Arc::clone(&node.address)));
-                    debug_assert!(before.is_none(), "only one task subscribes at a time");
-                    return Ok(());
-                }
-                Err(refused) => {
-                    let redirect = match &refused {
-                        NoResponse::Failed(failure) => Redirect::of(failure, &node.address),
-                        NoResponse::Ended(_) => None,
-                    };
-                    failed = Some(StoreError::from(refused));
-                    match redirect {
-                        Some(Redirect::Moved(slot, to)) => self.shared.moved(slot, &to),
-                        _ => self.shared.refresh(None, Some(&node.address), clock, by).await,
+            let pool = &node.connections;
+            let refused =
+                match pool.listen(ChannelKind::Sharded, &channel, subscriber, clock, by).await {
+                    Ok(subscription) => {
+                        let server = Arc::clone(&node.address);
+                        let before = lock(&state.channels).insert(slot, (subscription, server));
+                        debug_assert!(before.is_none(), "only one task subscribes at a time");
+                        return Ok(());
                     }
-                }
+                    Err(refused) => refused,
+                };
+
+            let redirect = match &refused {
+                NoResponse::Failed(failure) => Redirect::of(failure, &node.address),
+                NoResponse::Ended(_) => None,
+            };
+            failed = Some(StoreError::from(refused));
+            match redirect {
+                Some(Redirect::Moved(slot, to)) => self.shared.moved(slot, &to),
+                _ => self.shared.refresh(None, Some(&node.address), clock, by).await,
             }
         }
+
         Err(failed.unwrap_or_else(|| crate::error::overdue(self.at(), false)))
     }
 }
@@ -218,5 +226,5 @@ impl fmt::Debug for Listeners {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // No critical section can panic and leave the state inconsistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().ignore_poison()
 }

@@ -37,17 +37,21 @@ impl SlotMap {
         let mut map = Self::empty();
         for range in list(value)? {
             let [first, last, primary, replicas @ ..] = list(range)? else { return Err(INVALID) };
-            let (first, last) = (slot(first)?, slot(last)?);
+            let first = slot(first)?;
+            let last = slot(last)?;
+
             let address = map.add_member(primary, asked)?;
             for replica in replicas {
                 // The map is usable without this replica.
                 let _ = map.add_member(replica, asked);
             }
+
             if first > last {
                 return Err(INVALID);
             }
             map.slots[first..=last].fill(Some(address));
         }
+
         if map.primaries().is_empty() {
             return Err(DecodeError("a slot map with no assigned slots"));
         }
@@ -58,20 +62,19 @@ impl SlotMap {
     fn add_member(&mut self, node: &Value, asked: &str) -> Result<Address, DecodeError> {
         let [host, port, rest @ ..] = list(node)? else { return Err(INVALID) };
         let port = u16::try_from(number(port)?).map_err(|_| INVALID)?;
-        let text = |value| bytes(value).map(|text| String::from_utf8_lossy(text).into_owned());
         let host = if *host == Value::Nil { String::new() } else { text(host)? };
-        let others: Vec<_> = rest
-            .get(1)
-            .and_then(Value::as_map_iter)
-            .into_iter()
-            .flatten()
-            .filter(|(key, _)| matches!(bytes(key), Ok(b"ip" | b"hostname")))
-            .filter_map(|(_, other)| text(other).ok())
-            .collect();
+        let others = rest.get(1).map(other_hosts).unwrap_or_default();
+
         // `?` marks a node that lacks the preferred kind of endpoint.
-        let address = address(others.first().filter(|_| host == "?").unwrap_or(&host), port, asked);
+        let usable_host = match others.first() {
+            Some(other) if host == "?" => other,
+            _ => &host,
+        };
+        let address = address(usable_host, port, asked);
+
         self.members.insert(Arc::clone(&address));
-        self.hosts.extend(others.into_iter().chain([host]));
+        self.hosts.extend(others);
+        self.hosts.insert(host);
         Ok(address)
     }
 
@@ -99,13 +102,19 @@ impl SlotMap {
     /// Returns the primaries, keyed by their lowest slot.
     pub(super) fn primaries(&self) -> BTreeMap<u16, Address> {
         let mut seen = std::collections::HashSet::new();
-        let (mut primaries, mut previous) = (BTreeMap::new(), None);
+        let mut primaries = BTreeMap::new();
+        let mut previous = None;
+
         for (slot, address) in (0..SLOTS).zip(&self.slots) {
+            let Some(address) = address else { continue };
             // The slots of a range share one address, so each range is hashed only once.
-            if let Some(address) = address
-                && !previous.replace(address).is_some_and(|it| Arc::ptr_eq(it, address))
-                && seen.insert(address)
-            {
+            if previous.is_some_and(|previous| Arc::ptr_eq(previous, address)) {
+                continue;
+            }
+            previous = Some(address);
+
+            let is_new = seen.insert(address);
+            if is_new {
                 primaries.insert(slot, Arc::clone(address));
             }
         }
@@ -122,9 +131,24 @@ pub(super) fn address(host: &str, port: u16, asked: &str) -> Address {
     format!("{host}:{port}").into()
 }
 
+/// Returns the IP addresses and host names among a node's other endpoints.
+fn other_hosts(endpoints: &Value) -> Vec<String> {
+    let Some(endpoints) = endpoints.as_map_iter() else { return Vec::new() };
+    endpoints
+        .filter(|(key, _)| matches!(bytes(key), Ok(b"ip" | b"hostname")))
+        .filter_map(|(_, other)| text(other).ok())
+        .collect()
+}
+
+fn text(value: &Value) -> Result<String, DecodeError> {
+    Ok(String::from_utf8_lossy(bytes(value)?).into_owned())
+}
+
 fn slot(value: &Value) -> Result<usize, DecodeError> {
-    let number = usize::try_from(number(value)?).ok();
-    number.filter(|&slot| slot < usize::from(SLOTS)).ok_or(DecodeError("an invalid slot number"))
+    match usize::try_from(number(value)?) {
+        Ok(slot) if slot < usize::from(SLOTS) => Ok(slot),
+        _ => Err(DecodeError("an invalid slot number")),
+    }
 }
 
 #[cfg(test)]

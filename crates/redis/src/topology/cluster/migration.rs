@@ -30,6 +30,7 @@ impl Shared {
         let mut command = Command::new("CLUSTER");
         command.arg("NODES");
         let mut request = Request::command(command, Resend::Idempotent, Order::Any);
+
         match source.connections.execute(&mut request, clock, by).await {
             Ok(response) => {
                 let nodes: String = redis::from_redis_value(response.value).unwrap_or_default();
@@ -46,7 +47,9 @@ impl Shared {
     fn only_primary_on(&self, port: u16, source: &Node) -> Result<Address, StoreError> {
         let suffix = format!(":{port}");
         let primaries = self.map().primaries().into_values();
-        let mut others = primaries.filter(|it| it.ends_with(&suffix) && *it != source.address);
+        let mut others =
+            primaries.filter(|primary| primary.ends_with(&suffix) && *primary != source.address);
+
         match (others.next(), others.next()) {
             (None, _) => Ok(address("?", port, &source.address)),
             (Some(only), None) => Ok(only),
@@ -64,8 +67,11 @@ fn target_host(nodes: &str, slot: u16) -> Option<&str> {
     let marker = format!("[{slot}->-");
     let id =
         nodes.split_whitespace().find_map(|word| word.strip_prefix(&marker)?.strip_suffix(']'))?;
+
     let endpoint = nodes.lines().find_map(|line| line.strip_prefix(id)?.split(' ').nth(1))?;
-    Some(endpoint.split_once('@')?.0.rsplit_once(':')?.0)
+    let (address, _bus_port) = endpoint.split_once('@')?;
+    let (host, _port) = address.rsplit_once(':')?;
+    Some(host)
 }
 
 #[cfg(test)]

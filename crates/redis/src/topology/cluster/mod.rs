@@ -29,14 +29,17 @@ use std::{
     fmt,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     sync::{
-        Arc, Mutex, PoisonError, RwLock,
+        Arc, Mutex, RwLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::{Clock, Failovers, Outcome, StoreError, StoreErrorKind, rt};
+use fencelock_store::{
+    Clock, Failovers, Outcome, StoreError, StoreErrorKind,
+    rt::{self, IgnorePoison},
+};
 
 pub(crate) use self::listeners::{Listener, Listeners};
 use self::{
@@ -142,17 +145,23 @@ impl Cluster {
         clock: &Clock,
         by: Moment,
     ) -> Result<Response, StoreError> {
-        let asked = self.follow_redirects(request, clock, by).await;
-        asked.map_err(|error| {
-            if !self.shared.is_known.load(Ordering::Acquire) {
-                return error;
-            }
-            // A refresh may have spent the time on another node's lookup.
-            let is_overdue = error.is_pending() || clock.now() >= by;
-            let is_pending = is_overdue && self.shared.look_up_primaries();
-            // A node supplied the map, so at least part of the cluster is reachable.
-            if is_pending { error.pending() } else { error }.partial()
-        })
+        let mut error = match self.follow_redirects(request, clock, by).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        if !self.shared.is_known.load(Ordering::Acquire) {
+            return Err(error);
+        }
+
+        // A refresh may have spent the time on another node's lookup.
+        let is_overdue = error.is_pending() || clock.now() >= by;
+        let is_pending = is_overdue && self.shared.look_up_primaries();
+        if is_pending {
+            error = error.pending();
+        }
+
+        // A node supplied the map, so at least part of the cluster is reachable.
+        Err(error.partial())
     }
 
     async fn follow_redirects(
@@ -165,8 +174,10 @@ impl Cluster {
         if let Route::Nowhere(names) = &request.route {
             return Err(self.cross_slot(&names.0, &names.1));
         }
+
         // A replica in a cluster redirects every request that has a key.
         request.skip_role_check();
+
         let mut attempt = Attempt::default();
         loop {
             let step = self.shared.step(request, &mut attempt, clock, by).await;
@@ -186,6 +197,7 @@ impl Cluster {
                 }
                 Err(NoResponse::Failed(failure)) => failure,
             };
+
             let Some(redirect) = Redirect::of(&failure, &node.address) else {
                 return Err(attempt.end(failure).into());
             };
@@ -195,9 +207,10 @@ impl Cluster {
                 }
                 attempt.uncertain = true;
             }
+
             tracing::debug!(store = self.at(), asked = %node.address, ?redirect, "rerouting the request");
             attempt.hops += 1;
-            let pause = match redirect {
+            let must_pause = match redirect {
                 Redirect::Moved(slot, to) => {
                     self.shared.moved(slot, &to);
                     attempt.hops > Attempt::HOPS_AT_ONCE
@@ -218,7 +231,8 @@ impl Cluster {
                     true
                 }
             };
-            let pause = if pause { attempt.pause(rt::chance()) } else { Duration::ZERO };
+
+            let pause = if must_pause { attempt.pause(rt::chance()) } else { Duration::ZERO };
             let next = clock.now().saturating_add(pause);
             if next >= by {
                 return Err(attempt.end(error::migrating(failure, self.at())).into());
@@ -287,26 +301,29 @@ impl Shared {
             request.asking = false;
             return Ok((node, result));
         }
+
         let Some(queue) = self.gates.queue(self.is_known.load(Ordering::Acquire)) else {
             let node = self.node(&request.route)?;
             let result = Box::pin(node.connections.execute(request, clock, by)).await;
             return Ok((node, result));
         };
+
         let Some(entry) = Box::pin(clock.timeout_at(by, queue.enter())).await else {
             return Err(error::overdue(&self.at, false));
         };
         if !self.is_known.load(Ordering::Acquire) {
             Box::pin(entry.hold(self.load(clock, by))).await?;
         }
+
         let node = self.node(&request.route)?;
         let result = {
-            let mut asking = Box::pin(node.connections.execute(request, clock, by));
+            let mut executing = Box::pin(node.connections.execute(request, clock, by));
             // Submit to the connection or its queue before releasing the gate.
-            let early = rt::once(asking.as_mut()).await;
+            let early = rt::once(executing.as_mut()).await;
             entry.open();
             match early {
                 Some(result) => result,
-                None => asking.await,
+                None => executing.await,
             }
         };
         Ok((node, result))
@@ -319,6 +336,7 @@ impl Shared {
             Route::Slot(slot) => self.map().primary(*slot).map(Arc::clone),
             _ => None,
         };
+
         // For an unassigned slot, any node will redirect the request or reject it.
         let address = match address {
             Some(address) => address,
@@ -332,7 +350,7 @@ impl Shared {
 
     fn map(&self) -> std::sync::RwLockReadGuard<'_, SlotMap> {
         // No critical section can panic and leave the state inconsistent.
-        self.map.read().unwrap_or_else(PoisonError::into_inner)
+        self.map.read().ignore_poison()
     }
 }
 
@@ -373,10 +391,7 @@ impl Attempt {
 
     /// Marks the final failure as unknown if an earlier copy may have executed.
     fn end(&self, failure: Failure) -> Failure {
-        match self.uncertain {
-            true => Failure { outcome: Outcome::Unknown, ..failure },
-            false => failure,
-        }
+        if self.uncertain { Failure { outcome: Outcome::Unknown, ..failure } } else { failure }
     }
 
     /// Like [`Self::end`], for a timeout or the lack of a node to try.

@@ -3,10 +3,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
-use fencelock_store::StoreError;
+use fencelock_store::{StoreError, rt::IgnorePoison};
 
 use super::map::SlotMap;
 use crate::{
@@ -57,6 +57,7 @@ impl Nodes {
             // Other stores built from this URL must not share the aliases.
             tls.aliases = Aliases::default();
         }
+
         let nodes = Self {
             url,
             seeds: seeds.collect(),
@@ -78,6 +79,7 @@ impl Nodes {
         if known.closed {
             return Err(error::closed(&self.url.to_string()).into());
         }
+
         let node = Arc::new(Node {
             address: Arc::clone(address),
             connections: Pool::for_cluster_node(&self.url(address), &self.scripts)?,
@@ -97,22 +99,27 @@ impl Nodes {
     pub(super) fn learn(&self, map: &SlotMap) {
         self.known().members.clone_from(&map.members);
         if let Some(tls) = &self.url.tls {
-            let seeds = self.seeds.iter().filter_map(|seed| Some(seed.rsplit_once(':')?.0));
+            let seeds = self
+                .seeds
+                .iter()
+                .filter_map(|seed| seed.rsplit_once(':'))
+                .map(|(host, _port)| host);
             tls.aliases.set(seeds.chain(map.hosts.iter().map(String::as_str)));
         }
     }
 
     /// Removes all nodes except these and the seeds. Running calls keep their nodes alive.
     pub(super) fn keep(&self, primaries: &HashSet<Address>) {
-        let is_kept =
-            |address: &Address| primaries.contains(address) || self.seeds.contains(address);
         let mut known = self.known();
-        let (kept, gone) =
-            std::mem::take(&mut known.nodes).into_iter().partition(|(address, _)| is_kept(address));
+        let all = std::mem::take(&mut known.nodes);
+        let (kept, gone): (BTreeMap<_, _>, _) = all
+            .into_iter()
+            .partition(|(address, _)| primaries.contains(address) || self.seeds.contains(address));
         known.nodes = kept;
+
         // Close connections outside the lock, because that notifies subscribers.
         drop(known);
-        drop::<BTreeMap<_, _>>(gone);
+        drop(gone);
     }
 
     /// Returns the nodes to query for the slot map: `first`, those in use, and then the others.
@@ -120,9 +127,14 @@ impl Nodes {
         let known = self.known();
         let all: BTreeSet<_> = known.nodes.keys().chain(&known.members).cloned().collect();
         let mut all = Vec::from_iter(all);
+
         let turn = usize::try_from(turn).unwrap_or_default() % all.len().max(1);
         all.rotate_left(turn);
-        all.sort_by_key(|address| (Some(address) != first, !known.nodes.contains_key(address)));
+        all.sort_by_key(|address| {
+            let is_first = Some(address) == first;
+            let is_in_use = known.nodes.contains_key(address);
+            (!is_first, !is_in_use)
+        });
         all
     }
 
@@ -133,6 +145,7 @@ impl Nodes {
             known.closed = true;
             known.nodes.values().map(Arc::clone).collect()
         };
+
         // Close connections outside the lock, because that notifies subscribers.
         for node in nodes {
             node.connections.close();
@@ -141,7 +154,7 @@ impl Nodes {
 
     fn known(&self) -> MutexGuard<'_, Known> {
         // No critical section can panic and leave the state inconsistent.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().ignore_poison()
     }
 }
 

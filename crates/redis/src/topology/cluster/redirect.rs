@@ -31,19 +31,23 @@ impl Redirect {
             let (host, port) = word.trim_end().rsplit_once(':')?;
             Some((host, port.parse().ok()?))
         });
+
         match code {
-            "MOVED" | "ASK" => Some(match (code, slot?, to?) {
+            "MOVED" => match (slot?, to?) {
                 // The slot map has the node's other endpoints.
-                ("MOVED", _, ("?", _)) => Self::Lost,
-                ("MOVED", slot, (host, port)) => Self::Moved(slot, address(host, port, asked)),
-                (_, slot, ("?", port)) => Self::AskUnnamed { slot, port },
-                (_, _, (host, port)) => Self::Ask(address(host, port, asked)),
-            }),
+                (_, ("?", _)) => Some(Self::Lost),
+                (slot, (host, port)) => Some(Self::Moved(slot, address(host, port, asked))),
+            },
+            "ASK" => match (slot?, to?) {
+                (slot, ("?", port)) => Some(Self::AskUnnamed { slot, port }),
+                (_, (host, port)) => Some(Self::Ask(address(host, port, asked))),
+            },
             "TRYAGAIN" | "LOADING" => Some(Self::Pause),
             "CLUSTERDOWN" | "MASTERDOWN" | "READONLY" => Some(Self::Lost),
             // This is the right node, so a new map would not help.
             "BUSY" | "NOREPLICAS" | "MISCONF" | "ERR" => None,
-            _ => (failure.kind == StoreErrorKind::Unavailable).then_some(Self::Lost),
+            _ if failure.kind == StoreErrorKind::Unavailable => Some(Self::Lost),
+            _ => None,
         }
     }
 }

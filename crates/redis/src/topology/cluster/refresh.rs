@@ -2,12 +2,15 @@
 
 use std::{
     collections::HashSet,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::{Clock, StoreError, rt};
+use fencelock_store::{
+    Clock, StoreError,
+    rt::{self, IgnorePoison},
+};
 
 use super::{Shared, map::SlotMap};
 use crate::{
@@ -31,7 +34,7 @@ impl RateLimit {
 
     /// Returns whether a refresh is due. If so, the caller must perform it.
     fn is_due(&self, now: Moment) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock().ignore_poison();
         let is_due = *last == Moment::START || now.saturating_since(*last) >= Self::BETWEEN;
         if is_due {
             *last = now;
@@ -61,12 +64,16 @@ impl Shared {
                 break;
             }
         }
-        Err(self.look_up(seeds).or(last).unwrap_or_else(|| error::overdue(&self.at, false)))
+
+        if let Some(pending) = self.look_up(seeds) {
+            return Err(pending);
+        }
+        Err(last.unwrap_or_else(|| error::overdue(&self.at, false)))
     }
 
     /// Looks up all primaries, and returns whether a first lookup is running.
     pub(super) fn look_up_primaries(&self) -> bool {
-        let primaries = self.primaries.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let primaries = self.primaries.lock().ignore_poison().clone();
         self.look_up(primaries).is_some()
     }
 
@@ -76,9 +83,15 @@ impl Shared {
         if self.closed.load(Ordering::Acquire) {
             return None;
         }
-        let nodes = nodes.into_iter().filter_map(|address| self.nodes.at(&address).ok());
-        let mut pending: Vec<_> = nodes.filter_map(|node| node.connections.look_up()).collect();
-        pending.pop()
+
+        let mut pending = None;
+        for address in nodes {
+            let Ok(node) = self.nodes.at(&address) else { continue };
+            if let Some(error) = node.connections.look_up() {
+                pending = Some(error);
+            }
+        }
+        pending
     }
 
     /// Fetches a new map if one is due, trying `first` first and `failed` last.
@@ -92,11 +105,16 @@ impl Shared {
         if !self.rate_limit.is_due(clock.now()) {
             return;
         }
+
         let mut candidates = self.nodes.candidates(first, rt::chance());
         candidates.sort_by_key(|node| Some(node) == failed);
+
         for node in candidates {
             match Box::pin(self.slots_of(&node, clock, by)).await {
-                Ok(map) => return self.learn(map),
+                Ok(map) => {
+                    self.learn(map);
+                    return;
+                }
                 Err(error) => {
                     tracing::debug!(asked = %node, %error, "failed to fetch the cluster's slot map");
                 }
@@ -109,7 +127,8 @@ impl Shared {
 
     /// Starts a refresh without waiting for it.
     pub(super) fn refresh_in_background(self: &Arc<Self>, first: Option<&Address>) {
-        let (shared, first) = (Arc::clone(self), first.map(Arc::clone));
+        let shared = Arc::clone(self);
+        let first = first.map(Arc::clone);
         rt::try_spawn(async move {
             let clock = Clock::Boottime;
             let by = clock.now().saturating_add(Self::NODE_TIMEOUT * 4);
@@ -119,23 +138,27 @@ impl Shared {
 
     /// Applies a `MOVED` redirection and starts a refresh, because other slots may have moved too.
     pub(super) fn moved(self: &Arc<Self>, slot: u16, to: &Address) {
-        self.map.write().unwrap_or_else(PoisonError::into_inner).moved(slot, Arc::clone(to));
+        self.map.write().ignore_poison().moved(slot, Arc::clone(to));
         self.refresh_in_background(Some(to));
     }
 
     fn learn(&self, map: SlotMap) {
         self.nodes.learn(&map);
         let primaries: HashSet<Address> = map.primaries().into_values().collect();
-        *self.map.write().unwrap_or_else(PoisonError::into_inner) = map;
-        let mut known = self.primaries.lock().unwrap_or_else(PoisonError::into_inner);
+        *self.map.write().ignore_poison() = map;
+
+        let mut known = self.primaries.lock().ignore_poison();
         let deposed: Vec<_> = known.difference(&primaries).cloned().collect();
         known.clone_from(&primaries);
         drop(known);
-        for node in deposed.iter().filter_map(|address| self.nodes.at(address).ok()) {
+
+        for address in &deposed {
+            let Ok(node) = self.nodes.at(address) else { continue };
             // Ends its subscriptions, so that waiters subscribe on the new primary.
             node.connections.disconnect();
             self.failovers.record(rt::boottime_now());
         }
+
         self.nodes.keep(&primaries);
         self.is_known.store(true, Ordering::Release);
     }
@@ -147,6 +170,7 @@ impl Shared {
         by: Moment,
     ) -> Result<SlotMap, StoreError> {
         let node = self.nodes.at(address)?;
+
         let mut command = Command::with_capacity(2, 16);
         command.arg("CLUSTER").arg("SLOTS");
         let mut request = Request::command(command, Resend::Idempotent, Order::Any);
@@ -154,13 +178,18 @@ impl Shared {
         // A replica's map is as good as a primary's, and after a failover all seeds may be
         // replicas.
         request.trust = Trust::AnyRole;
-        let limit = node.connections.request_timeout().map_or(Self::NODE_TIMEOUT, |all| all / 2);
+
+        let limit = match node.connections.request_timeout() {
+            Some(timeout) => timeout / 2,
+            None => Self::NODE_TIMEOUT,
+        };
         let by = by.min(clock.now().saturating_add(limit));
         let result = node.connections.execute(&mut request, clock, by).await;
         if result.as_ref().is_ok_and(|response| response.server_info.replica.is_some()) {
             // A connection remembers the role, so it would discard replies after a promotion.
             node.connections.disconnect();
         }
+
         match result {
             Ok(response) if response.value.as_sequence().is_some_and(<[_]>::is_empty) => {
                 Err(error::no_slots(node.connections.at()).into())
