@@ -25,7 +25,7 @@
 use std::{
     mem::take,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -36,7 +36,7 @@ use fencelock_store::{
     Clock, Outcome, StoreError, StoreErrorKind,
     fork::Lazy,
     rt::{
-        self,
+        self, IgnorePoison,
         sync::{mpsc, oneshot},
     },
 };
@@ -137,10 +137,13 @@ impl Acknowledgement {
         let mut write = executor.script_on(&CONFIRM, std::iter::once(name), 0, 0);
         // A replica rejects `WAIT`.
         write.skip_role_check();
+
         let (result, acknowledged) = oneshot::channel();
-        let (now, incarnation) = (clock.now(), incarnation.cloned());
+        let now = clock.now();
+        let incarnation = incarnation.cloned();
         let start_by = now.saturating_add(by.saturating_since(now) / 2);
         self.enqueue(Pending { write, key, incarnation, by, start_by, result }, clock);
+
         let limit = by.saturating_since(now) / 8 * 7;
         match clock.timeout_at(now.saturating_add(limit), acknowledged).await {
             Some(Ok(result)) => result,
@@ -151,25 +154,40 @@ impl Acknowledgement {
     /// Passes a grant to this runtime's task. Without a task it is dropped, which fails its caller.
     fn enqueue(&self, pending: Pending, clock: &Clock) {
         let Some(runtime) = rt::runtime_id() else { return };
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.lock().ignore_poison();
         queues.retain(|(_, queue)| !queue.is_closed());
-        let index = queues.iter().position(|(id, _)| *id == runtime).unwrap_or_else(|| {
-            let (queue, receiver) = mpsc::unbounded_channel();
-            rt::try_spawn(Arc::clone(&self.rounds).run(receiver, clock.clone()));
-            queues.push((runtime, queue));
-            queues.len() - 1
-        });
-        let _ = queues[index].1.send(pending);
+
+        if let Some((_, queue)) = queues.iter().find(|(id, _)| *id == runtime) {
+            let _ = queue.send(pending);
+            return;
+        }
+
+        let (queue, receiver) = mpsc::unbounded_channel();
+        rt::try_spawn(Arc::clone(&self.rounds).run(receiver, clock.clone()));
+        let _ = queue.send(pending);
+        queues.push((runtime, queue));
     }
 }
 
 impl Rounds {
     async fn run(self: Arc<Self>, mut queue: mpsc::UnboundedReceiver<Pending>, clock: Clock) {
         let mut grants = Vec::new();
-        while !grants.is_empty() || queue.recv_many(&mut grants, usize::MAX).await > 0 {
+        loop {
+            if grants.is_empty() {
+                let received = queue.recv_many(&mut grants, usize::MAX).await;
+                if received == 0 {
+                    return;
+                }
+            }
             grants.retain(|grant| !grant.result.is_closed());
-            let (rounds, own_clock, own) = (Arc::clone(&self), clock.clone(), take(&mut grants));
-            let mut round = Box::pin(async move { rounds.round(own, &own_clock).await });
+
+            let mut round = {
+                let rounds = Arc::clone(&self);
+                let clock = clock.clone();
+                let grants = take(&mut grants);
+                Box::pin(async move { rounds.round(grants, &clock).await })
+            };
+
             let next_is_due = async {
                 let mut due = Moment::NEVER;
                 while let Some(Some(grant)) = clock.timeout_at(due, queue.recv()).await {
@@ -177,28 +195,38 @@ impl Rounds {
                     grants.push(grant);
                 }
             };
-            if rt::first(&mut round, next_is_due).await.is_none() {
+
+            let has_ended = rt::first(&mut round, next_is_due).await.is_some();
+            if !has_ended {
                 rt::try_spawn(round);
             }
-            grants.extend(std::iter::from_fn(|| queue.try_recv().ok()));
+
+            while let Ok(grant) = queue.try_recv() {
+                grants.push(grant);
+            }
         }
     }
 
     /// Acknowledges `grants` with one `WAIT` and sends each its result.
     async fn round(&self, mut grants: Vec<Pending>, clock: &Clock) {
         let Some(end) = grants.iter().map(|grant| grant.by).max() else { return };
+
         let writes = grants
             .iter_mut()
             .map(|grant| self.connections.execute(&mut grant.write, clock, grant.by));
         let writes = join_all(writes).await;
+
         let within = self.within.min(end.saturating_since(clock.now()) / 4 * 3);
         let early = writes.iter().flatten().find(|write| write.server_info.confirms_before_sync);
         let early = early.map(|write| write.connection);
+
         let mut written = Vec::new();
         for (grant, write) in grants.into_iter().zip(writes) {
             match self.check_write(&grant, write, within) {
                 Ok(connection) => written.push((grant, connection)),
-                Err(error) => drop(grant.result.send(Err(error))),
+                Err(error) => {
+                    let _ = grant.result.send(Err(error));
+                }
             }
         }
         let Some(&(_, connection)) = written.last() else { return };
@@ -220,9 +248,12 @@ impl Rounds {
                 Ok(counted) if counted.connection != connection => {
                     Err(self.missing(within, RECONNECTED))
                 }
-                Ok(counted) => policy.clone().map_err(StoreError::from).and_then(|()| {
-                    self.check_count(&counted.value).map_err(|why| self.missing(within, &why))
-                }),
+                Ok(counted) => match &policy {
+                    Ok(()) => {
+                        self.check_count(&counted.value).map_err(|why| self.missing(within, &why))
+                    }
+                    Err(failure) => Err(failure.clone().into()),
+                },
                 Err(NoResponse::Failed(failure)) => {
                     Err(self.failed(within, failure.clone().into()))
                 }
@@ -241,10 +272,16 @@ impl Rounds {
         within: Duration,
     ) -> Result<u64, StoreError> {
         let write = write.map_err(|error| self.failed(within, error.into()))?;
-        if !matches!((reply::number(&write.value), grant.key), (Ok(1), _) | (Ok(2), Key::Optional))
-        {
+        let is_written = match reply::number(&write.value) {
+            Ok(1) => true,
+            // The key was absent.
+            Ok(2) => grant.key == Key::Optional,
+            _ => false,
+        };
+        if !is_written {
             return Err(self.missing(within, "the lease has already ended"));
         }
+
         match (&grant.incarnation, &write.server_info.incarnation) {
             (Some(granted), Some(wrote)) if granted == wrote => Ok(write.connection),
             (Some(_), Some(_)) => Err(self.missing(within, RECONNECTED)),
@@ -299,7 +336,9 @@ impl Rounds {
         }
 
         match self.wait(Acknowledge::Replicas(replicas), limit, clock, by).await {
-            Ok(counted) => reply::number(&counted.value).is_ok_and(|it| it < i64::from(replicas)),
+            Ok(counted) => {
+                reply::number(&counted.value).is_ok_and(|count| count < i64::from(replicas))
+            }
             Err(NoResponse::Failed(failure)) if failure.kind != StoreErrorKind::Unavailable => {
                 self.wait_refused_on.store(connection, Ordering::Relaxed);
                 false
@@ -333,35 +372,11 @@ impl Rounds {
 
     /// Checks the reply to `WAIT` or `WAITAOF`. The error describes the shortfall.
     fn check_count(&self, counted: &Value) -> Result<(), String> {
-        let number = |value| {
-            reply::number(value)
-                .map_err(|_| "the WAIT or WAITAOF reply contains an invalid count".to_owned())
-        };
-        let (enough, description) = match self.level {
-            Acknowledge::Disk { replicas } => {
-                let [own, others] = reply::list(counted).unwrap_or_default() else {
-                    return Err("the WAITAOF reply is not a pair of counts".to_owned());
-                };
-                let (own, others) = (number(own)?, number(others)?);
-                let description = match (own, others >= i64::from(replicas)) {
-                    (1.., _) => format!("{others} replica(s) wrote it to disk; {REPLICA_ADVICE}"),
-                    (_, true) => "the primary has not written it to disk".to_owned(),
-                    (_, false) => format!(
-                        "the primary has not written it to disk, and only {others} replica(s) \
-                         have; {REPLICA_ADVICE}"
-                    ),
-                };
-                (own >= 1 && others >= i64::from(replicas), description)
-            }
-            Acknowledge::Replicas(count) => {
-                let replicas = number(counted)?;
-                let description =
-                    format!("only {replicas} of {count} replied in time; {REPLICA_ADVICE}");
-                (replicas >= i64::from(count), description)
-            }
-            Acknowledge::None => (true, String::new()),
-        };
-        if enough { Ok(()) } else { Err(description) }
+        match self.level {
+            Acknowledge::Disk { replicas } => check_disks(counted, replicas),
+            Acknowledge::Replicas(required) => check_replicas(counted, required),
+            Acknowledge::None => Ok(()),
+        }
     }
 
     /// Explains a failed acknowledgement request.
@@ -387,6 +402,7 @@ impl Rounds {
         if !server_info.is_denied {
             return self.missing(within, "the server did not report its run ID");
         }
+
         let message = format!(
             "{} denies INFO, which is needed to verify that the same server process granted and \
              acknowledged the lock; grant +info",
@@ -396,11 +412,49 @@ impl Rounds {
     }
 
     fn missing(&self, within: Duration, description: &str) -> StoreError {
-        let (at, level) = (self.connections.at(), self.level);
+        let at = self.connections.at();
+        let level = self.level;
         let message = format!(
             "{at} granted the lease, but it was not acknowledged by {level} within {within:?}: \
                  {description}"
         );
         StoreError::new(StoreErrorKind::NotAcknowledged, Outcome::Unknown, message)
     }
+}
+
+/// Checks that a reply to `WAITAOF` counts the primary and `required` replicas.
+fn check_disks(counted: &Value, required: u8) -> Result<(), String> {
+    let [primary, replicas] = reply::list(counted).unwrap_or_default() else {
+        return Err("the WAITAOF reply is not a pair of counts".to_owned());
+    };
+    let primary_has_synced = read_count(primary)? >= 1;
+    let replicas = read_count(replicas)?;
+    let replicas_have_synced = replicas >= i64::from(required);
+
+    if primary_has_synced && replicas_have_synced {
+        Ok(())
+    } else if primary_has_synced {
+        Err(format!("{replicas} replica(s) wrote it to disk; {REPLICA_ADVICE}"))
+    } else if replicas_have_synced {
+        Err("the primary has not written it to disk".to_owned())
+    } else {
+        Err(format!(
+            "the primary has not written it to disk, and only {replicas} replica(s) have; \
+             {REPLICA_ADVICE}"
+        ))
+    }
+}
+
+/// Checks that a reply to `WAIT` counts `required` replicas.
+fn check_replicas(counted: &Value, required: u8) -> Result<(), String> {
+    let replicas = read_count(counted)?;
+    if replicas < i64::from(required) {
+        return Err(format!("only {replicas} of {required} replied in time; {REPLICA_ADVICE}"));
+    }
+    Ok(())
+}
+
+fn read_count(value: &Value) -> Result<i64, String> {
+    reply::number(value)
+        .map_err(|_| "the WAIT or WAITAOF reply contains an invalid count".to_owned())
 }

@@ -28,8 +28,8 @@ pub(super) struct Sample {
 
 impl Sample {
     pub(super) fn is_number(&self) -> bool {
-        let text = self.parts.first().map(|part| String::from_utf8_lossy(part));
-        self.kind == "string" && text.is_some_and(|text| text.parse::<f64>().is_ok())
+        let Some(value) = self.parts.first() else { return false };
+        self.kind == "string" && String::from_utf8_lossy(value).parse::<f64>().is_ok()
     }
 }
 
@@ -68,7 +68,9 @@ pub(crate) async fn describe_acquire(
     let Acquired::Foreign(Foreign { name, kind, .. }) = &response.answer else {
         return Ok(response);
     };
-    let foreign = Foreign::new(name.clone(), Box::pin(named(executor, name, kind, by)).await);
+
+    let kind = Box::pin(named(executor, name, kind, by)).await;
+    let foreign = Foreign::new(name.clone(), kind);
     Ok(response.map(|_| Acquired::Foreign(foreign)))
 }
 
@@ -82,10 +84,12 @@ async fn named(
     if !matches!(kind, ForeignKind::Type(_)) {
         return kind.clone();
     }
+
     let sample = sample(executor, &executor.key(name), by).await;
-    let description = sample.and_then(|sample| recognise(&sample));
-    description
-        .map_or_else(|| kind.clone(), |description| ForeignKind::Looks(Arc::from(description)))
+    match sample.as_ref().and_then(recognise) {
+        Some(description) => ForeignKind::Looks(Arc::from(description)),
+        None => kind.clone(),
+    }
 }
 
 /// Samples a key. This only improves a message, so any error gives `None`.
@@ -94,8 +98,10 @@ pub(super) async fn sample(executor: &Executor, key: &[u8], by: Moment) -> Optio
         Request::script(&SCRIPT, 1, (1, key.len())).resend(Resend::Idempotent).order(Order::Any);
     request.arg(key);
     request.route = executor.route_of_key(key);
+
     let sent = executor.connections.execute(&mut request, &executor.keys, &executor.clock, by);
-    read(&sent.await.ok()?.value)
+    let response = sent.await.ok()?;
+    read(&response.value)
 }
 
 fn read(value: &Value) -> Option<Sample> {
@@ -120,9 +126,9 @@ fn recognise(sample: &Sample) -> Option<String> {
 fn hash(sample: &Sample) -> Option<String> {
     let pairs = || sample.parts.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..]));
     let mode = pairs().find(|(field, _)| *field == b"mode").map(|(_, mode)| mode);
-    let owners = || pairs().filter(|(field, _)| is_thread(field));
-    let (field, holds) = owners().next()?;
+    let (field, holds) = pairs().find(|(field, _)| is_thread(field))?;
     let owner = String::from_utf8_lossy(field);
+
     match mode {
         Some(b"read") => {
             let readers = sample.length.saturating_sub(1);
@@ -143,48 +149,54 @@ fn hash(sample: &Sample) -> Option<String> {
 /// Matches `uuid:number`, with an optional `:write` suffix.
 fn is_thread(field: &[u8]) -> bool {
     let field = field.strip_suffix(b":write").unwrap_or(field);
-    field.split_at_checked(36).is_some_and(|(uuid, number)| {
-        let number = number.strip_prefix(b":").unwrap_or_default();
-        is_uuid(uuid) && !number.is_empty() && number.iter().all(u8::is_ascii_digit)
-    })
+    let Some((uuid, rest)) = field.split_at_checked(36) else { return false };
+    let Some(number) = rest.strip_prefix(b":") else { return false };
+    is_uuid(uuid) && !number.is_empty() && number.iter().all(u8::is_ascii_digit)
 }
 
 fn is_uuid(text: &[u8]) -> bool {
-    let dash = |at: usize| matches!(at, 8 | 13 | 18 | 23);
-    text.len() == 36
-        && text.iter().enumerate().all(|(at, byte)| match dash(at) {
-            true => *byte == b'-',
-            false => byte.is_ascii_hexdigit(),
-        })
+    if text.len() != 36 {
+        return false;
+    }
+
+    text.iter().enumerate().all(|(index, byte)| match index {
+        8 | 13 | 18 | 23 => *byte == b'-',
+        _ => byte.is_ascii_hexdigit(),
+    })
 }
 
 fn sorted_set(sample: &Sample) -> Option<String> {
+    let members = &sample.parts;
     let count = sample.length;
-    let all = |is: fn(&[u8]) -> bool| {
-        !sample.parts.is_empty() && sample.parts.iter().all(|member| is(member))
-    };
-    if sample.parts.iter().any(|member| member == b"__write__") {
+    if members.is_empty() {
+        return None;
+    }
+
+    if members.iter().any(|member| member == b"__write__") {
         return Some("a Symfony (5.2 or newer) write lock".to_owned());
     }
-    if all(|member| member.len() == 44 && member.ends_with(b"=")) {
+    if members.iter().all(|member| member.len() == 44 && member.ends_with(b"=")) {
         return Some(format!("a Symfony (5.2 or newer) lock held by {count} reader(s)"));
     }
-    if all(is_uuid) {
+    if members.iter().all(|member| is_uuid(member)) {
         return Some(format!("a semaphore in redis-semaphore's format with {count} holder(s)"));
     }
-    if all(|member| member.len() == 16) {
+    if members.iter().all(|member| member.len() == 16) {
         return Some(format!("{count} Redisson permit(s)"));
     }
     None
 }
 
+fn is_hex(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+fn is_base64(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/-_=".contains(&byte))
+}
+
 fn string(value: &[u8]) -> Option<String> {
-    let text = std::str::from_utf8(value).ok();
-    let hex = |text: &str| text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let base64 = |text: &str| {
-        text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/-_=".contains(&byte))
-    };
-    let description = match text {
+    let description = match std::str::from_utf8(value).ok() {
         Some("") => "an empty string, as used by redis-objects locks",
         Some(text) if text.starts_with("fl2") || text.starts_with("fl1") => {
             "a record in Fencelock's native format"
@@ -200,16 +212,16 @@ fn string(value: &[u8]) -> Option<String> {
         Some(text) if text.parse::<i64>().is_ok() => {
             "a number, as used by Redisson semaphores and latches"
         }
-        Some(text) if text.len() == 32 && hex(text) => {
+        Some(text) if text.len() == 32 && is_hex(text) => {
             "a 32-digit hexadecimal token, as used by redis-py and node-redlock"
         }
         Some(text) if is_uuid(text.as_bytes()) => {
             "a UUID, as used by Spring and pottery to identify the owner"
         }
-        Some(text) if text.len() == 24 && base64(text) => {
+        Some(text) if text.len() == 24 && is_base64(text) => {
             "a base64 token, as used by redsync and python-redis-lock"
         }
-        Some(text) if text.len() >= 22 && text.get(..22).is_some_and(base64) => {
+        Some(text) if text.len() >= 22 && text.get(..22).is_some_and(is_base64) => {
             "a base64 token, as used by redislock"
         }
         None if value.len() == 20 => "a 20-byte token, as used by rslock and redlock",

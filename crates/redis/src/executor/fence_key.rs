@@ -39,15 +39,16 @@ impl FenceKey {
 
     /// Returns whether a key matches the pattern.
     pub(crate) fn is(&self, key: &[u8]) -> bool {
-        let without = key.strip_prefix(&self.before[..]);
-        without
-            .and_then(|key| key.strip_suffix(&self.behind[..]))
-            .is_some_and(|key| !key.is_empty())
+        let Some(rest) = key.strip_prefix(&self.before[..]) else { return false };
+        let Some(lock_key) = rest.strip_suffix(&self.behind[..]) else { return false };
+        !lock_key.is_empty()
     }
 
     /// Whether a lock and its counter are in different slots of a cluster.
     pub(crate) fn is_cross_slot(&self, executor: &Executor, name: &LockName) -> bool {
-        executor.slot(name).is_some_and(|slot| slot != slot_of(&self.of(&executor.key(name))))
+        let Some(lock_slot) = executor.slot(name) else { return false };
+        let counter = self.of(&executor.key(name));
+        slot_of(&counter) != lock_slot
     }
 }
 

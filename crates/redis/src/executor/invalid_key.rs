@@ -21,24 +21,27 @@ pub(super) async fn explain(
     if !error.source().is_some_and(|cause| cause.to_string().starts_with("WRONGTYPE ")) {
         return error;
     }
+
     let invalid = |place: String| {
         let at = executor.connections.at();
         let message = format!("{at} has invalid data in {place}; repair that key");
         StoreError::new(error.kind(), error.outcome(), message).reachable()
     };
+
     let mut unreadable = Vec::new();
     for (index, key) in failed.keys().into_iter().enumerate() {
         let Some(expected) = expected(executor, key, index) else { continue };
         let name = format!("`{}`", String::from_utf8_lossy(key).escape_debug());
         match detect::sample(executor, key, by).await {
             None => unreadable.push(name),
-            Some(it) if it.kind == "none" || it.kind == expected => {}
-            Some(it) if expected == COUNTER && it.is_number() => {}
-            Some(it) => {
-                return invalid(format!("the key {name} (a {}, not a {expected})", it.kind));
+            Some(sample) if sample.kind == "none" || sample.kind == expected => {}
+            Some(sample) if expected == COUNTER && sample.is_number() => {}
+            Some(sample) => {
+                return invalid(format!("the key {name} (a {}, not a {expected})", sample.kind));
             }
         }
     }
+
     if unreadable.is_empty() { error } else { invalid(unreadable.join(" or ")) }
 }
 
@@ -46,6 +49,7 @@ pub(super) async fn explain(
 fn expected(executor: &Executor, key: &[u8], index: usize) -> Option<&'static str> {
     let starts = |text: &str| key.starts_with(text.as_bytes());
     let ends = |text: &str| key.ends_with(text.as_bytes());
+
     if index == 0 {
         // Except in `init`, the first key is a lock, which can have any name.
         ends("!boot").then_some("string")
@@ -57,7 +61,9 @@ fn expected(executor: &Executor, key: &[u8], index: usize) -> Option<&'static st
         Some("list")
     } else if starts("redisson_lock_timeout:") || ends(":timeout") || ends(":fencelock_permits") {
         Some("zset")
+    } else if ends(":fencelock_hold:index") || ends(":fencelock_steps") {
+        Some("hash")
     } else {
-        (ends(":fencelock_hold:index") || ends(":fencelock_steps")).then_some("hash")
+        None
     }
 }

@@ -102,18 +102,23 @@ impl Executor {
         bytes: usize,
     ) -> Request {
         const KEY_OVERHEAD_BYTES: usize = 24;
-        let (keys, key_bytes) = names.clone().fold((0, 0), |(keys, bytes), name| {
-            (keys + 1, bytes + name.as_bytes().len() + KEY_OVERHEAD_BYTES)
-        });
+
+        let mut keys = 0;
+        let mut key_bytes = 0;
+        for name in names.clone() {
+            keys += 1;
+            key_bytes += name.as_bytes().len() + KEY_OVERHEAD_BYTES;
+        }
         let sizes = (keys + count, key_bytes + bytes);
         let mut request = Request::script(script, keys, sizes);
+
         let mut key = Vec::new();
         let is_cluster = self.connections.is_cluster();
         let first = names.clone().next();
         for name in names {
             self.keys.write(name, &mut key);
             request.arg(&key);
-            if let Some(first) = first.filter(|_| is_cluster) {
+            if is_cluster && let Some(first) = first {
                 request.route.with(first, name, slot_of(&key));
             }
         }
@@ -139,7 +144,7 @@ impl Executor {
 
     /// Returns a name's slot, or `None` outside a cluster.
     pub(crate) fn slot(&self, name: &LockName) -> Option<u16> {
-        self.connections.is_cluster().then(|| slot_of(&self.key(name)))
+        if self.connections.is_cluster() { Some(slot_of(&self.key(name))) } else { None }
     }
 
     /// Returns the script argument with a name's channel prefix.
@@ -178,6 +183,7 @@ impl Executor {
                 return Err(Box::pin(invalid_key::explain(self, request, error, by)).await);
             }
         };
+
         if let Some(policy) = &response.server_info.eviction {
             self.eviction.emit(self.connections.at(), policy);
         }
@@ -201,10 +207,12 @@ impl Executor {
         if batch.whole.is_empty() && self.clock.now() < by {
             return Ok(Reply::new(Vec::new()));
         }
+
         if let Topology::One(server) = &self.connections {
             // A lease may not outlast the pause between reconnections.
             server.forget_replica();
         }
+
         let whole = batch.whole;
         if !self.is_sharded() || whole.is_empty() {
             match Self::steps(whole, &step).await {
@@ -212,10 +220,17 @@ impl Executor {
                 result => return result,
             }
         }
+
         let groups =
             fan_out::by_slot(whole.iter().map(|lease| slot_of(&self.key(lease.names.first()))));
-        let part = |group: &Vec<usize>| group.iter().map(|index| whole[*index].clone()).collect();
-        let parts = batch.parts.get_or_init(|| groups.iter().map(part).collect());
+        let parts = batch.parts.get_or_init(|| {
+            let mut parts = Vec::with_capacity(groups.len());
+            for group in &groups {
+                parts.push(group.iter().map(|index| whole[*index].clone()).collect());
+            }
+            parts
+        });
+
         fan_out::gather(&groups, Some(&Renewed::Unknown), |number| {
             Self::steps(&parts[number], &step)
         })
@@ -232,6 +247,7 @@ impl Executor {
     {
         let (part, mut rest) = batch.split_at(Self::part(batch));
         let mut reply = step(part).await?;
+
         while !rest.is_empty() {
             let (part, left) = rest.split_at(Self::part(rest));
             rest = left;
@@ -252,11 +268,13 @@ impl Executor {
     /// Returns the length of the next chunk: at least one lease, however many names it has.
     fn part(batch: &[RenewRequest]) -> usize {
         let mut keys = 0;
-        let fits = batch.iter().take_while(|request| {
+        for (index, request) in batch.iter().enumerate() {
             keys += request.names.len();
-            keys <= Self::KEYS_MAX
-        });
-        fits.count().max(1).min(batch.len())
+            if keys > Self::KEYS_MAX {
+                return index.max(1);
+            }
+        }
+        batch.len()
     }
 
     /// Finalises a release. If an earlier copy may have freed the lock, only `Held` is certain.
@@ -301,6 +319,7 @@ impl Executor {
         let Some(mut request) = failed.permission_check(&failure) else {
             return invalid_key::explain(self, failed, failure.into(), by).await;
         };
+
         match self.execute(&mut request, by).await {
             Ok(response) => acl::named(failure, &response.value, self.connections.at()).into(),
             Err(_) => failure.into(),

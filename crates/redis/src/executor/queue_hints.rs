@@ -22,11 +22,13 @@ impl QueueHints {
         if names.len() != 1 || self.is_probable(names) == has_queue {
             return;
         }
+
         let (word, bit) = Self::position(names);
-        match has_queue {
-            true => self.0[word].fetch_or(bit, Ordering::Relaxed),
-            false => self.0[word].fetch_and(!bit, Ordering::Relaxed),
-        };
+        if has_queue {
+            self.0[word].fetch_or(bit, Ordering::Relaxed);
+        } else {
+            self.0[word].fetch_and(!bit, Ordering::Relaxed);
+        }
     }
 
     fn position(names: &Names) -> (usize, u64) {
@@ -37,7 +39,11 @@ impl QueueHints {
                 hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
             }
         }
-        (usize::from(hash.to_be_bytes()[0] & 15), 1 << (hash.to_be_bytes()[1] & 63))
+
+        let bytes = hash.to_be_bytes();
+        let word = usize::from(bytes[0] & 15);
+        let bit = 1 << (bytes[1] & 63);
+        (word, bit)
     }
 }
 

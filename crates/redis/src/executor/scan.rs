@@ -46,11 +46,13 @@ pub(crate) async fn scan(
     // Stop skipping empty iterations early enough to finish the page on a slow network.
     let now = executor.clock.now();
     let skip_until = now.saturating_add(by.saturating_since(now) / 4);
+
     let limit = request.limit.clamp(1, ListRequest::MAX_LIMIT);
     let pattern = executor.keys.pattern(&request.prefix);
     let Some(mut position) = start(executor, request, by).await? else {
         return Ok(Found::default());
     };
+
     let mut names: Vec<LockName> = Vec::new();
     for _ in 0..STEPS_MAX {
         let mut command = Command::with_capacity(6, pattern.len() + 64);
@@ -60,10 +62,12 @@ pub(crate) async fn scan(
         if let Some((_, address)) = &position.server {
             call.route = Route::Server(Address::clone(address));
         }
+
         let response = executor.execute(&mut call, by).await?;
         let (cursor, keys) =
             read(&response.value).map_err(|invalid| executor.decode_error(invalid))?;
         names.extend(keys.iter().filter_map(|key| executor.keys.name(key)));
+
         let next = match (cursor, position.server) {
             (0, None) => None,
             (0, Some((slot, _))) => {
@@ -80,6 +84,7 @@ pub(crate) async fn scan(
             }
         }
     }
+
     Ok(Found { names, next: Some(position.write()) })
 }
 
@@ -91,24 +96,27 @@ async fn start(
 ) -> Result<Option<Position>, StoreError> {
     let is_cluster = executor.connections.is_cluster();
     let Some(cursor) = &request.cursor else {
-        return match is_cluster {
-            true => Position::of_server(executor, 0, by).await,
-            false => Ok(Some(Position { cursor: 0, server: None })),
-        };
+        if is_cluster {
+            return Position::of_server(executor, 0, by).await;
+        }
+        return Ok(Some(Position { cursor: 0, server: None }));
     };
-    let position =
-        Position::read(cursor).filter(|position| position.server.is_some() == is_cluster);
-    let position = position.ok_or_else(|| {
-        let message = "the list cursor was not issued by this Redis store";
-        StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message)
-    })?;
+
+    let position = match Position::read(cursor) {
+        Some(position) if position.server.is_some() == is_cluster => position,
+        _ => {
+            let message = "the list cursor was not issued by this Redis store";
+            return Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message));
+        }
+    };
+
     let Some((slot, address)) = &position.server else { return Ok(Some(position)) };
     match Position::of_server(executor, *slot, by).await? {
-        Some(now) if now.server.as_ref().is_some_and(|(_, now)| now == address) => {
+        Some(Position { server: Some((_, primary)), .. }) if primary == *address => {
             Ok(Some(position))
         }
         // The slots have moved to another server, where the cursor is meaningless.
-        now => Ok(now),
+        restarted => Ok(restarted),
     }
 }
 
@@ -149,9 +157,11 @@ fn read(value: &redis::Value) -> Result<(u64, Vec<&[u8]>), DecodeError> {
     let [cursor, keys] = reply::list(value)? else {
         return Err(DecodeError("a malformed SCAN result"));
     };
+
     let cursor = std::str::from_utf8(reply::bytes(cursor)?).ok();
     let cursor = cursor.and_then(|cursor| cursor.parse().ok());
     let cursor = cursor.ok_or(DecodeError("a cursor that is not a number"))?;
+
     let keys =
         reply::list(keys)?.iter().map(reply::bytes).collect::<Result<Vec<_>, DecodeError>>()?;
     Ok((cursor, keys))

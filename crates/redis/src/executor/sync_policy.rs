@@ -43,22 +43,32 @@ impl SyncPolicy {
         if self.hidden_on.load(Ordering::Relaxed) == connection {
             return Ok(());
         }
+
         let mut command = Command::new("CONFIG");
         command.arg("GET").arg("appendfsync");
         let mut request = Request::command(command, Resend::Idempotent, Order::Any);
-        let unanswered = || Failure {
-            kind: StoreErrorKind::NotAcknowledged,
-            message: format!("{} granted the lease, but did not report appendfsync", server.at()),
-            ..error::unreachable("", "")
-        };
+
         let settings = match server.execute(&mut request, clock, by).await {
             Ok(response) => response.value,
             Err(NoResponse::Failed(failure)) if failure.kind != StoreErrorKind::Unavailable => {
                 redis::Value::Nil
             }
-            Err(_) => return Err(unanswered()),
+            Err(_) => {
+                return Err(Failure {
+                    kind: StoreErrorKind::NotAcknowledged,
+                    message: format!(
+                        "{} granted the lease, but did not report appendfsync",
+                        server.at()
+                    ),
+                    ..error::unreachable("", "")
+                });
+            }
         };
-        let policy = settings.as_map_iter().and_then(|mut all| reply::bytes(all.next()?.1).ok());
+
+        let policy = match settings.as_map_iter().and_then(|mut settings| settings.next()) {
+            Some((_name, value)) => reply::bytes(value).ok(),
+            None => None,
+        };
         match policy {
             Some(b"everysec") => Err(Failure {
                 kind: StoreErrorKind::Config,

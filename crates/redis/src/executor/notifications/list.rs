@@ -8,12 +8,16 @@
 //! task pauses and removes it once the lock is held again. The next release pushes a new one.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
 use fencelock_core::Wakeup;
-use fencelock_store::{Clock, StoreError, StoreErrorKind, fork::Lazy, rt};
+use fencelock_store::{
+    Clock, StoreError, StoreErrorKind,
+    fork::Lazy,
+    rt::{self, IgnorePoison},
+};
 use redis::Value;
 
 use super::{SUSPEND_FOR, registry::Registry};
@@ -67,12 +71,14 @@ pub(super) fn listen(
     clock: Clock,
 ) -> Option<Blocked> {
     let blocked = Blocked::default();
-    let (registry, end) = (Arc::downgrade(registry), Arc::clone(&blocked.0));
+    let registry = Arc::downgrade(registry);
+    let end = Arc::clone(&blocked.0);
     let listening = Listening { servers, list, registry, session, clock };
-    let listening = async move {
+
+    let is_spawned = rt::try_spawn(async move {
         let _ = rt::first(listening.run(), end.notified()).await;
-    };
-    rt::try_spawn(listening).then_some(blocked)
+    });
+    if is_spawned { Some(blocked) } else { None }
 }
 
 struct Listening {
@@ -86,25 +92,30 @@ struct Listening {
 impl Listening {
     async fn run(&self) {
         loop {
-            let element = match self.block().await {
-                Ok(element) => element,
+            let has_element = match self.block().await {
+                Ok(has_element) => has_element,
                 Err(error) => {
                     tracing::debug!(store = self.servers.at(), %error, "failed to wait on a signal list");
-                    return self.fails(error.kind());
+                    self.fails(error.kind());
+                    return;
                 }
             };
+
             let Some(registry) = self.registry.upgrade() else { return };
-            if !element {
-                if lock(&registry).ends_if_idle(self.session, &self.list.list) {
+            if !has_element {
+                let has_ended = lock(&registry).ends_if_idle(self.session, &self.list.list);
+                if has_ended {
                     return;
                 }
                 continue;
             }
+
             let first = lock(&registry).notify(self.session, &self.list.list, b"");
             drop(registry);
             for (sink, token) in first {
                 sink.wake(Wakeup::Turn(token));
             }
+
             rt::sleep(PAUSE).await;
             self.discard_signal().await;
         }
@@ -116,7 +127,9 @@ impl Listening {
         command.arg("BLMOVE").arg(&self.list.list[..]).arg(&self.list.list[..]);
         command.arg("LEFT").arg("LEFT").arg(BLOCK_TIMEOUT.as_secs());
         let request = Request::command(command, Resend::Idempotent, Order::Any);
-        Ok(self.execute(request, BLOCK_TIMEOUT + REPLY_TIMEOUT).await? != Value::Nil)
+
+        let element = self.execute(request, BLOCK_TIMEOUT + REPLY_TIMEOUT).await?;
+        Ok(element != Value::Nil)
     }
 
     /// Removes a stale signal. Without permission for that, the task keeps seeing it until it
@@ -146,14 +159,15 @@ impl Listening {
             _ => RECONNECT_AFTER,
         };
         state.suspend(self.session, self.clock.now().saturating_add(pause));
-        let source = state.remove_list(self.session, &self.list.list);
+        let waiters = state.remove_list(self.session, &self.list.list);
         drop(state);
-        for (sink, token) in source {
+
+        for (sink, token) in waiters {
             sink.wake(Wakeup::Turn(token));
         }
     }
 }
 
 fn lock(registry: &Mutex<Registry>) -> std::sync::MutexGuard<'_, Registry> {
-    registry.lock().unwrap_or_else(PoisonError::into_inner)
+    registry.lock().ignore_poison()
 }

@@ -13,13 +13,14 @@ mod registry;
 
 use std::{
     future::Future,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
 
 use fencelock_core::{AcquireRequest, Acquired, ListenerId, LockName, Moment, Queued, Token};
 use fencelock_store::{
-    Reply, StoreError, StoreErrorKind, StoreResult, Subscription, WakeupSink, rt,
+    Reply, StoreError, StoreErrorKind, StoreResult, Subscription, WakeupSink,
+    rt::{self, IgnorePoison},
 };
 
 use self::{
@@ -102,6 +103,7 @@ pub(crate) fn listen(
     let Some(runtime) = rt::runtime_id() else {
         return Err(StoreError::unsupported("subscribing to wakeups requires a tokio runtime"));
     };
+
     let listener = rt::fresh_listener();
     lock(&executor.notifications.registry).begin(runtime, listener, sink);
     let end = End { registry: Arc::clone(&executor.notifications.registry), listener };
@@ -137,28 +139,32 @@ where
     let Some((listener, place)) = request.listener.zip(request.place) else {
         return execute().await;
     };
+
     let token = request.token;
     let names: Vec<_> = request.names.iter().map(|name| sources(executor, name, &token)).collect();
     let now = executor.clock.now();
     // A quorum ballot that wins on other nodes leaves its entry here, and may never be released.
     let expires = if request.barging { now.saturating_add(place.live) } else { Moment::NEVER };
+
     // Register before sending, so that a release right after the reply is not missed.
     let registration =
         lock(&executor.notifications.registry).register(listener, token, &names, now, expires);
     match registration {
-        Registration::Unavailable => execute().await,
-        Registration::Subscribed => executor.notifications.settled(token, execute().await),
+        Registration::Unavailable => return execute().await,
+        Registration::Subscribed => {}
         // A caller that wants wakeups has already found the lock busy.
-        Registration::NotSubscribed
-            if Box::pin(executor.notifications.subscribe(executor, listener, &names, by)).await =>
-        {
-            executor.notifications.settled(token, execute().await)
-        }
         Registration::NotSubscribed => {
-            executor.notifications.forget(&token);
-            execute().await
+            let is_subscribed =
+                Box::pin(executor.notifications.subscribe(executor, listener, &names, by)).await;
+            if !is_subscribed {
+                executor.notifications.forget(&token);
+                return execute().await;
+            }
         }
     }
+
+    let response = execute().await;
+    executor.notifications.settled(token, response)
 }
 
 impl Notifications {
@@ -198,8 +204,9 @@ impl Notifications {
         let Some(_guard) = rt::timeout(patience, self.subscribing.lock()).await else {
             return false;
         };
-        for (key, all) in names {
-            for source in all {
+
+        for (key, sources) in names {
+            for source in sources {
                 if !self.subscribe_to(executor, listener, key, source, by).await {
                     return false;
                 }
@@ -218,30 +225,35 @@ impl Notifications {
         by: Moment,
     ) -> bool {
         let Some(session) = lock(&self.registry).session(listener) else { return false };
-        if lock(&self.registry).attach(session, key, source) {
+        let is_attached = lock(&self.registry).attach(session, key, source);
+        if is_attached {
             return true;
         }
+
         let kind = match source.kind {
             SourceKind::Channel(kind) => kind,
             SourceKind::List => return self.watch_list(executor, session, key, source),
         };
+
         let idle = lock(&self.registry).idle(session);
         for subscription in idle {
             subscription.end().await;
         }
+
         let channel = source.channel.clone();
         let subscriber =
             Arc::new(OnChannel { registry: Arc::downgrade(&self.registry), session, channel });
-        let (connections, route) = (&executor.connections, executor.route_of_key(key));
+        let connections = &executor.connections;
+        let route = executor.route_of_key(key);
+
         match connections
             .subscribe_external(kind, &source.channel, &route, subscriber, &executor.clock, by)
             .await
         {
             Ok(subscription) => {
+                let listening = Listening::Channel(subscription);
                 // The subscription is returned if the connection has ended meanwhile.
-                lock(&self.registry)
-                    .add_subscription(session, key, source, Listening::Channel(subscription))
-                    .is_none()
+                lock(&self.registry).add_subscription(session, key, source, listening).is_none()
             }
             Err(error) => {
                 tracing::debug!(store = connections.at(), %error, "failed to subscribe to a release channel");
@@ -260,26 +272,25 @@ impl Notifications {
     /// earlier signal is not missed, because it stays in the list for a while.
     fn watch_list(&self, executor: &Executor, session: u64, key: &[u8], source: &Source) -> bool {
         const MOST: usize = 16;
+
         if lock(&self.registry).lists(session) >= MOST {
             return false;
         }
-        let Some(Ok(servers)) =
-            executor.blocking_url.as_ref().map(|url| Topology::new(url, None, &[]))
-        else {
-            return false;
-        };
+
+        let Some(url) = &executor.blocking_url else { return false };
+        let Ok(servers) = Topology::new(url, None, &[]) else { return false };
         let list = List {
             list: source.channel.clone(),
             key: key.to_vec(),
             route: executor.route_of_key(key),
         };
+
         // Hold the lock until the subscription is recorded, because the task removes it on failure.
         let mut registry = lock(&self.registry);
         let blocked = list::listen(servers, list, &self.registry, session, executor.clock.clone());
-        blocked.is_some_and(|blocked| {
-            let listening = Listening::List { _ends_with_this: blocked };
-            registry.add_subscription(session, key, source, listening).is_none()
-        })
+        let Some(blocked) = blocked else { return false };
+        let listening = Listening::List { _ends_with_this: blocked };
+        registry.add_subscription(session, key, source, listening).is_none()
     }
 
     /// Ends the connections that block.
@@ -318,5 +329,5 @@ impl Subscriber for OnChannel {
 
 fn lock(registry: &Mutex<Registry>) -> MutexGuard<'_, Registry> {
     // No critical section can panic and leave the state inconsistent.
-    registry.lock().unwrap_or_else(PoisonError::into_inner)
+    registry.lock().ignore_poison()
 }

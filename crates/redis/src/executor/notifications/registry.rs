@@ -38,6 +38,29 @@ struct Session {
     suspended_until: Moment,
 }
 
+impl Session {
+    /// Returns the waiter that inherits an unused notification for `key` when `token` leaves.
+    fn heir(&self, key: &Key, token: &Token) -> Option<(Arc<dyn WakeupSink>, Token)> {
+        if !self.unclaimed.contains(key) {
+            return None;
+        }
+
+        match &self.waiting.get(key)?[..] {
+            [(_, first), next, ..] if first == token => self.recipient(next),
+            _ => None,
+        }
+    }
+
+    /// Pairs a waiter's token with the sink that wakes it.
+    fn recipient(
+        &self,
+        (listener, token): &(ListenerId, Token),
+    ) -> Option<(Arc<dyn WakeupSink>, Token)> {
+        let sink = self.sinks.get(listener)?;
+        Some((Arc::clone(sink), *token))
+    }
+}
+
 /// Keeps a channel subscription or a list's task alive.
 pub(super) enum Listening {
     Channel(ChannelGuard),
@@ -48,6 +71,12 @@ pub(super) enum Listening {
 struct Subscribed {
     by: Listening,
     keys: HashMap<Key, Source>,
+}
+
+impl Subscribed {
+    fn is_list(&self) -> bool {
+        matches!(self.by, Listening::List { .. })
+    }
 }
 
 struct Waiter {
@@ -85,12 +114,15 @@ impl Registry {
         listener: ListenerId,
         sink: Arc<dyn WakeupSink>,
     ) {
-        let known = self.runtimes.get(&runtime).copied();
-        let session = known.unwrap_or_else(|| {
-            self.last_session += 1;
-            self.runtimes.insert(runtime, self.last_session);
-            self.last_session
-        });
+        let session = match self.runtimes.get(&runtime) {
+            Some(&session) => session,
+            None => {
+                self.last_session += 1;
+                self.runtimes.insert(runtime, self.last_session);
+                self.last_session
+            }
+        };
+
         self.sessions.entry(session).or_default().sinks.insert(listener, sink);
         self.listeners.insert(listener, session);
     }
@@ -101,9 +133,12 @@ impl Registry {
         let session = self.listeners.remove(&listener)?;
         let state = self.sessions.get_mut(&session)?;
         let sink = state.sinks.remove(&listener);
-        let own = state.waiting.values().flatten().filter(|(at, _)| *at == listener);
+
+        let own = state.waiting.values().flatten().filter(|(owner, _)| *owner == listener);
         let tokens: Vec<Token> = own.map(|(_, token)| *token).collect();
-        tokens.iter().for_each(|token| self.forget(token));
+        for token in &tokens {
+            self.forget(token);
+        }
         sink
     }
 
@@ -119,38 +154,50 @@ impl Registry {
             return Registration::Unavailable;
         };
         for (key, _) in names {
-            while let Some((_, first)) = self.first(session, key)
-                && self
-                    .tokens
-                    .get(&first)
-                    .is_some_and(|waiter| waiter.session == session && waiter.expires < now)
-            {
-                self.forget(&first);
-            }
+            self.forget_expired(session, key, now);
         }
+
         let Some(state) = self.sessions.get_mut(&session) else { return Registration::Unavailable };
         if now < state.suspended_until {
             return Registration::Unavailable;
         }
+
         let mut registration = Registration::Subscribed;
-        for (key, source) in names {
+        for (key, sources) in names {
             state.unclaimed.remove(key);
             let waiting = state.waiting.entry(key.clone()).or_default();
             if !waiting.iter().any(|(_, other)| *other == token) {
                 waiting.push((listener, token));
             }
-            for source in source {
+
+            for source in sources {
                 match state.channels.get_mut(&source.channel) {
-                    Some(subscribed) => drop(subscribed.keys.insert(key.clone(), source.clone())),
+                    Some(subscribed) => {
+                        subscribed.keys.insert(key.clone(), source.clone());
+                    }
                     None => registration = Registration::NotSubscribed,
                 }
             }
         }
-        let channels =
-            |source: &Vec<Source>| source.iter().map(|source| source.channel.clone()).collect();
-        let keys = names.iter().map(|(key, source)| (key.clone(), channels(source))).collect();
+
+        let mut keys = Vec::with_capacity(names.len());
+        for (key, sources) in names {
+            let channels = sources.iter().map(|source| source.channel.clone()).collect();
+            keys.push((key.clone(), channels));
+        }
         self.tokens.insert(token, Waiter { session, keys, expires });
         registration
+    }
+
+    /// Removes the abandoned waiters at the head of a key's queue.
+    fn forget_expired(&mut self, session: u64, key: &Key, now: Moment) {
+        while let Some((_, first)) = self.first(session, key) {
+            let Some(waiter) = self.tokens.get(&first) else { return };
+            if waiter.session != session || waiter.expires >= now {
+                return;
+            }
+            self.forget(&first);
+        }
     }
 
     fn first(&self, session: u64, key: &Key) -> Option<(ListenerId, Token)> {
@@ -160,17 +207,14 @@ impl Registry {
     /// Removes a waiter. Returns the waiters that inherit a notification which it did not use.
     pub(super) fn withdraw(&mut self, token: &Token) -> Vec<(Arc<dyn WakeupSink>, Token)> {
         let Some(waiter) = self.tokens.get(token) else { return Vec::new() };
-        let heir = |(key, _): &(Key, _)| {
-            let state =
-                self.sessions.get(&waiter.session).filter(|state| state.unclaimed.contains(key))?;
-            match &state.waiting.get(key)?[..] {
-                [(_, first), (listener, next), ..] if first == token => {
-                    Some((Arc::clone(state.sinks.get(listener)?), *next))
-                }
-                _ => None,
+
+        let heirs = match self.sessions.get(&waiter.session) {
+            Some(state) => {
+                waiter.keys.iter().filter_map(|(key, _)| state.heir(key, token)).collect()
             }
+            None => Vec::new(),
         };
-        let heirs = waiter.keys.iter().filter_map(heir).collect();
+
         self.forget(token);
         heirs
     }
@@ -178,12 +222,14 @@ impl Registry {
     pub(super) fn forget(&mut self, token: &Token) {
         let Some(Waiter { session, keys, .. }) = self.tokens.remove(token) else { return };
         let Some(state) = self.sessions.get_mut(&session) else { return };
+
         for (key, channels) in keys {
             let Some(waiting) = state.waiting.get_mut(&key) else { continue };
             waiting.retain(|(_, other)| other != token);
             if !waiting.is_empty() {
                 continue;
             }
+
             state.waiting.remove(&key);
             state.unclaimed.remove(&key);
             for channel in channels {
@@ -214,18 +260,21 @@ impl Registry {
         if state.channels.len() < IDLE_MAX {
             return Vec::new();
         }
-        let idle = state.channels.extract_if(|_, subscribed| subscribed.keys.is_empty());
-        let subscription = |(_, subscribed): (_, Subscribed)| match subscribed.by {
-            Listening::Channel(subscription) => Some(subscription),
-            Listening::List { .. } => None,
-        };
-        idle.filter_map(subscription).collect()
+
+        let mut idle = Vec::new();
+        for (_, subscribed) in state.channels.extract_if(|_, subscribed| subscribed.keys.is_empty())
+        {
+            if let Listening::Channel(subscription) = subscribed.by {
+                idle.push(subscription);
+            }
+        }
+        idle
     }
 
     /// Returns the number of watched lists.
     pub(super) fn lists(&self, session: u64) -> usize {
-        let all = self.sessions.get(&session).into_iter().flat_map(|state| state.channels.values());
-        all.filter(|subscribed| matches!(subscribed.by, Listening::List { .. })).count()
+        let Some(state) = self.sessions.get(&session) else { return 0 };
+        state.channels.values().filter(|subscribed| subscribed.is_list()).count()
     }
 
     /// Removes a list that has no waiters. Returns whether the list is gone.
@@ -246,20 +295,20 @@ impl Registry {
     ) -> Vec<(Arc<dyn WakeupSink>, Token)> {
         let Some(state) = self.sessions.get_mut(&session) else { return Vec::new() };
         let Some(subscribed) = state.channels.remove(list) else { return Vec::new() };
+
         let waiting = subscribed.keys.keys().filter_map(|key| state.waiting.get(key)).flatten();
-        waiting
-            .filter_map(|(listener, token)| Some((Arc::clone(state.sinks.get(listener)?), *token)))
-            .collect()
+        waiting.filter_map(|waiter| state.recipient(waiter)).collect()
     }
 
     /// Removes and returns all lists.
     pub(super) fn end_lists(&mut self) -> Vec<Listening> {
-        let all = self.sessions.values_mut().flat_map(|state| {
-            state
-                .channels
-                .extract_if(|_, subscribed| matches!(subscribed.by, Listening::List { .. }))
-        });
-        all.map(|(_, subscribed)| subscribed.by).collect()
+        let mut lists = Vec::new();
+        for state in self.sessions.values_mut() {
+            for (_, subscribed) in state.channels.extract_if(|_, subscribed| subscribed.is_list()) {
+                lists.push(subscribed.by);
+            }
+        }
+        lists
     }
 
     /// Records an active channel or list. Returns it instead if the session has ended.
@@ -291,17 +340,22 @@ impl Registry {
         message: &[u8],
     ) -> Vec<(Arc<dyn WakeupSink>, Token)> {
         let Some(state) = self.sessions.get_mut(&session) else { return Vec::new() };
-        let keys = state.channels.get(channel).into_iter().flat_map(|subscribed| &subscribed.keys);
-        let is_about = |source: &Source| source.only.as_ref().is_none_or(|only| only == message);
-        let about = keys.filter(|(_, source)| is_about(source));
-        state.unclaimed.extend(about.clone().map(|(key, _)| key.clone()));
-        let waiting = about.flat_map(|(key, source)| {
+        let Some(subscribed) = state.channels.get(channel) else { return Vec::new() };
+
+        let mut woken = Vec::new();
+        for (key, source) in &subscribed.keys {
+            if source.only.as_ref().is_some_and(|only| only != message) {
+                continue;
+            }
+            state.unclaimed.insert(key.clone());
+
+            let Some(waiting) = state.waiting.get(key) else { continue };
             let most = if source.wakes_all { usize::MAX } else { 1 };
-            state.waiting.get(key).into_iter().flatten().take(most)
-        });
-        waiting
-            .filter_map(|(listener, token)| Some((Arc::clone(state.sinks.get(listener)?), *token)))
-            .collect()
+            for waiter in waiting.iter().take(most) {
+                woken.extend(state.recipient(waiter));
+            }
+        }
+        woken
     }
 
     /// Ends a session whose connection has closed.
@@ -310,6 +364,7 @@ impl Registry {
         self.runtimes.retain(|_, other| *other != session);
         self.listeners.retain(|_, other| *other != session);
         self.tokens.retain(|_, waiter| waiter.session != session);
+
         Ended {
             subscribed: state.channels.into_values().map(|subscribed| subscribed.by).collect(),
             sinks: state.sinks.into_values().collect(),
