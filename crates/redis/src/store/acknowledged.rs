@@ -40,6 +40,7 @@ impl Acknowledged<'_> {
         let sent = clock.now();
         let reply = self.store.acquire(request, by).await?;
         let Acquired::Granted(grant) = &reply.answer else { return Ok(reply) };
+
         let (key, retry_for) = match request.mode {
             // An open latch or barrier may have no key, and no position to lose.
             Mode::CountDown { .. } | Mode::Opening { .. } | Mode::Meeting { .. } => {
@@ -47,17 +48,19 @@ impl Acknowledged<'_> {
             }
             _ => (Key::Required, self.retry_time(request, grant)),
         };
-        let (name, server) = (request.names.first(), reply.incarnation.as_ref());
+        let name = request.names.first();
+        let server = reply.incarnation.as_ref();
+
         let error = loop {
             let start = clock.now();
             let Err(error) = self.by.confirm(self.executor, name, key, server, by).await else {
                 return Ok(reply);
             };
+
             let took = clock.now().saturating_since(start).max(RETRY_INTERVAL);
             let next = start.saturating_add(took);
-            if error.kind() != StoreErrorKind::NotAcknowledged
-                || next >= sent.saturating_add(retry_for)
-            {
+            let is_too_late = next >= sent.saturating_add(retry_for);
+            if error.kind() != StoreErrorKind::NotAcknowledged || is_too_late {
                 break error;
             }
             if next.saturating_add(took.saturating_mul(2)) >= by {
@@ -66,34 +69,42 @@ impl Acknowledged<'_> {
             }
             clock.sleep_until(next).await;
         };
+
         if matches!(request.mode, Mode::CountDown { .. } | Mode::Meeting { .. }) {
             // Others may already have passed, so this cannot be undone. A retry with the same token
             // counts once and waits for acknowledgement again.
             return Err(unknown(error));
         }
+
         let mut release = ReleaseRequest::new(request.names.clone(), request.token);
         release.retain = request.retain;
         release.value = Some(Arc::new(request.value()));
+
         // Any reply means that the token holds nothing now or later.
         let (outcome, what) = match self.store.release(&release, by).await {
             Ok(_) => (Outcome::NotDone, "the lock was released"),
             Err(_) => (Outcome::Unknown, "the lock may or may not have been released"),
         };
-        Err(StoreError::new(error.kind(), outcome, format!("{error}; {what}"))
-            .with_source_of(error))
+        let message = format!("{error}; {what}");
+        Err(StoreError::new(error.kind(), outcome, message).with_source_of(error))
     }
 
     /// Returns how long to keep asking for the acknowledgement of a grant whose withdrawal would
     /// cost a waiter its position. That ends with a third of the claim left for its renewal.
     fn retry_time(&self, request: &AcquireRequest, grant: &Grant) -> Duration {
+        let Some(place) = request.place else { return Duration::ZERO };
         let has_position = self.store.capabilities().queue
             && !request.barging
             && (grant.novelty == Novelty::Repeated || grant.waiting > 0);
-        let Some(place) = request.place.filter(|_| has_position) else { return Duration::ZERO };
+        if !has_position {
+            return Duration::ZERO;
+        }
+
         let claim = place.claim.as_duration();
         // A waiter that finds the lock free gets its whole TTL instead of a claim.
         let granted = if grant.remaining > claim { request.ttl.as_duration() } else { claim };
-        (claim / 3 * 2).saturating_sub(granted.saturating_sub(grant.remaining))
+        let elapsed = granted.saturating_sub(grant.remaining);
+        (claim / 3 * 2).saturating_sub(elapsed)
     }
 
     /// Renews leases, with one acknowledgement for the whole batch. An unacknowledged renewal is
@@ -104,25 +115,31 @@ impl Acknowledged<'_> {
         by: Moment,
     ) -> StoreResult<Vec<Renewed>> {
         let mut reply = self.store.renew(batch, by).await?;
+
         let extended = |response: &Renewed| matches!(response, Renewed::Extended { .. });
         let mut confirmations = Vec::new();
         for (request, response) in batch.iter().zip(&reply.answer) {
             // One write covers the batch, unless its leases may be on different shards.
             if extended(response) && (confirmations.is_empty() || self.executor.is_sharded()) {
-                let (name, server) = (request.names.first(), reply.incarnation.as_ref());
+                let name = request.names.first();
+                let server = reply.incarnation.as_ref();
                 // A concurrent release of this lease must not fail the others.
                 confirmations.push(self.by.confirm(self.executor, name, Key::Optional, server, by));
             }
         }
+
         let Err(error) = try_join_all(confirmations).await else {
             return Ok(reply);
         };
         if reply.answer.iter().all(extended) {
             return Err(unknown(error));
         }
+
         // A loss needs no acknowledgement.
-        for response in reply.answer.iter_mut().filter(|response| extended(response)) {
-            *response = Renewed::Unknown;
+        for response in &mut reply.answer {
+            if extended(response) {
+                *response = Renewed::Unknown;
+            }
         }
         Ok(reply)
     }
@@ -211,10 +228,11 @@ pub(crate) struct RetryOnHandOff(pub(crate) Arc<dyn WakeupSink>);
 
 impl WakeupSink for RetryOnHandOff {
     fn wake(&self, wakeup: Wakeup) {
-        self.0.wake(match wakeup {
+        let wakeup = match wakeup {
             Wakeup::Granted(hand_off) => Wakeup::Turn(hand_off.token),
             other => other,
-        });
+        };
+        self.0.wake(wakeup);
     }
 
     fn broken(&self) {

@@ -82,7 +82,8 @@ impl RedisStoreBuilder {
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
     ) -> Self {
-        let (certificate, key) = (Pem::File(certificate.into()), Pem::File(key.into()));
+        let certificate = Pem::File(certificate.into());
+        let key = Pem::File(key.into());
         self.tls.identity = Some(Identity { certificate, key });
         self
     }
@@ -99,8 +100,8 @@ impl RedisStoreBuilder {
         certificate: impl AsRef<[u8]>,
         key: impl AsRef<[u8]>,
     ) -> Self {
-        let [certificate, key] =
-            [certificate.as_ref(), key.as_ref()].map(|pem| Pem::Memory(pem.into()));
+        let certificate = Pem::Memory(certificate.as_ref().into());
+        let key = Pem::Memory(key.as_ref().into());
         self.tls.identity = Some(Identity { certificate, key });
         self
     }
@@ -242,34 +243,20 @@ impl RedisStoreBuilder {
     /// - an uptime-based restart guard is used with Sentinel, where it would miss a failover;
     /// - certificates are configured without TLS, or their files are unusable.
     pub fn build(mut self) -> Result<RedisStore, StoreError> {
-        let config =
-            |message: String| StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message);
         self.url.provider = self.url.provider.map(CredentialsProvider::for_store);
         let ops = self.dialect.ops();
-        let keys = ops.keys(self.prefix.as_deref()).map_err(config)?;
-        let fence_key = ops.fence_key(self.url.fence_key.as_deref()).map_err(config)?;
+        let keys = ops.keys(self.prefix.as_deref()).map_err(config_error)?;
+        let fence_key = ops.fence_key(self.url.fence_key.as_deref()).map_err(config_error)?;
+
         if self.tls != Tls::default() {
             let Some(tls) = &mut self.url.tls else {
                 let what = "certificate settings require TLS; use a rediss:// URL";
-                return Err(config(what.into()));
+                return Err(config_error(what.into()));
             };
-            tls.add(self.tls);
+            tls.add(std::mem::take(&mut self.tls));
         }
-        if self.guard.is_some() && !ops.has_marker() {
-            let what = format!(
-                "the {} dialect has no restart guard, because it stores no restart marker",
-                self.dialect
-            );
-            return Err(config(what));
-        }
-        let by_uptime =
-            matches!(self.guard, Some((restart_guard::Form::Uptime, _))) && !self.durable;
-        if by_uptime && matches!(self.url.endpoint, Endpoint::Sentinels(_)) {
-            let what = "an uptime-based restart guard cannot detect a failover, because the promoted \
-                 server has a long uptime but may be missing leases; use the strict restart guard \
-                 with Sentinel";
-            return Err(config(what.into()));
-        }
+
+        self.check_guard()?;
         let guard = self.guard.map(|(form, max_ttl)| RestartGuard {
             form: if self.durable { restart_guard::Form::Durable } else { form },
             max_ttl,
@@ -277,10 +264,12 @@ impl RedisStoreBuilder {
             marker: keys.own(restart_guard::MARKER),
             is_one_of_many: self.is_one_of_many,
         });
+
         let is_strict =
             guard.as_ref().is_some_and(|guard| guard.form == restart_guard::Form::Scripts);
         let connections = Topology::new(&self.url, guard, &ops.large_scripts(is_strict))?;
         let acknowledgement = acknowledgement(&self.url)?.map(Arc::new);
+
         let acl_unchecked = self.url.has_password().into();
         let url = Arc::new(self.url.clone());
         let blocking_url = Some(self.url);
@@ -292,16 +281,45 @@ impl RedisStoreBuilder {
         });
         let prefix = self.prefix.map(Arc::from);
         let store = RedisStore { executor, url, dialect: self.dialect, prefix, acknowledgement };
-        // Trimming or refusing these would separate this client from others with the same setting.
-        for (text, warning) in [
-            (store.prefix.as_deref(), notice::STRAY_PREFIX),
-            (store.url.fence_key.as_deref(), notice::STRAY_FENCE_KEY),
-        ] {
-            if text.is_some_and(has_stray_characters) {
-                notice::once(&store.to_string(), warning);
-            }
-        }
+
+        warn_of_stray_characters(&store);
         Ok(store)
+    }
+
+    /// Fails if the restart guard cannot work with this dialect or topology.
+    fn check_guard(&self) -> Result<(), StoreError> {
+        let Some((form, _)) = self.guard else { return Ok(()) };
+
+        if !self.dialect.ops().has_marker() {
+            let what = format!(
+                "the {} dialect has no restart guard, because it stores no restart marker",
+                self.dialect
+            );
+            return Err(config_error(what));
+        }
+
+        let by_uptime = form == restart_guard::Form::Uptime && !self.durable;
+        if by_uptime && matches!(self.url.endpoint, Endpoint::Sentinels(_)) {
+            let what = "an uptime-based restart guard cannot detect a failover, because the promoted \
+                 server has a long uptime but may be missing leases; use the strict restart guard \
+                 with Sentinel";
+            return Err(config_error(what.into()));
+        }
+        Ok(())
+    }
+}
+
+fn config_error(message: String) -> StoreError {
+    StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message)
+}
+
+fn warn_of_stray_characters(store: &RedisStore) {
+    // Trimming or refusing these would separate this client from others with the same setting.
+    if store.prefix.as_deref().is_some_and(has_stray_characters) {
+        notice::once(&store.to_string(), notice::STRAY_PREFIX);
+    }
+    if store.url.fence_key.as_deref().is_some_and(has_stray_characters) {
+        notice::once(&store.to_string(), notice::STRAY_FENCE_KEY);
     }
 }
 
@@ -310,11 +328,12 @@ fn acknowledgement(url: &RedisUrl) -> Result<Option<Acknowledgement>, StoreError
     let within = wanted.within.unwrap_or(AckSettings::DEFAULT_TIMEOUT);
     if within < AckSettings::MIN_TIMEOUT {
         let message = "the acknowledgement timeout must be at least one millisecond";
-        return Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message));
+        return Err(config_error(message.into()));
     }
     if matches!(wanted.level, Acknowledge::None | Acknowledge::Replicas(0)) {
         return Ok(None);
     }
+
     let connections = Pool::new(url, None, &[])?;
     Ok(Some(Acknowledgement::new(wanted.level, within, connections)))
 }

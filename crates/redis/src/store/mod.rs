@@ -96,6 +96,7 @@ impl RedisStore {
                 self.dialect
             )));
         }
+
         native::initialise(&self.executor, max_ttl, if_used, by).await
     }
 
@@ -166,19 +167,21 @@ impl Store for RedisStore {
         let mut capabilities = self.dialect.ops().capabilities();
         capabilities.one_clock = !self.executor.connections.is_cluster();
         capabilities.acknowledgement =
-            self.acknowledgement.as_ref().map(|it| it.time_needed()).unwrap_or_default();
+            self.acknowledgement.as_deref().map(Acknowledgement::time_needed).unwrap_or_default();
         capabilities
     }
 
     fn parts(&self, names: &Names) -> Vec<Names> {
         let all = names.as_slice();
-        let part =
-            |group: Vec<usize>| Names::new(group.into_iter().map(|index| all[index].clone())).ok();
-        let parts: Option<Vec<Names>> = self
-            .executor
-            .by_slot(all.iter())
-            .and_then(|groups| groups.into_iter().map(part).collect());
-        parts.unwrap_or_else(|| vec![names.clone()])
+        let Some(groups) = self.executor.by_slot(all.iter()) else { return vec![names.clone()] };
+
+        let mut parts = Vec::new();
+        for group in groups {
+            let members = group.into_iter().map(|index| all[index].clone());
+            let Ok(part) = Names::new(members) else { return vec![names.clone()] };
+            parts.push(part);
+        }
+        parts
     }
 
     fn shard(&self, name: &LockName) -> u64 {
@@ -296,6 +299,7 @@ impl Store for RedisStore {
                 let confirmed = Acknowledged { store: &store, executor, by: &acknowledgement };
                 return confirmed.inspect(request, by).await;
             }
+
             let seen =
                 inspection::inspect(self.dialect.ops(), &self.executor, &request.name, by).await?;
             detect::describe(&self.executor, &request.name, seen, foreign_in!(Inspection), by).await
@@ -353,7 +357,9 @@ impl Store for RedisStore {
                     return Ok(reply);
                 }
             }
-            Ok(self.inspect(request, by).await?.map(Details::from))
+
+            let reply = self.inspect(request, by).await?;
+            Ok(reply.map(Details::from))
         })
     }
 
