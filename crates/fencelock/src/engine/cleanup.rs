@@ -26,13 +26,8 @@ pub(crate) async fn release_in(
     limit: Moment,
 ) -> StoreResult<Released> {
     let now = context.clock.now();
-    let sending = send_release(
-        context,
-        request,
-        min_hold_end,
-        now,
-        context.timeouts_at(now).repeatable(limit),
-    );
+    let by = context.timeouts_at(now).repeatable(limit);
+    let sending = send_release(context, request, min_hold_end, now, by);
     rt::pin!(sending);
     slot.send(context, now, sending, Result::is_ok).await
 }
@@ -54,6 +49,7 @@ pub(super) async fn send_release(
             None => return Err(StoreError::unknown(REQUEST_IN_FLIGHT)),
         },
     };
+
     match rest(min_hold_end, now) {
         None => context.call_at(now, context.store.release(request, by)).await.result,
         Some(rest) => Box::pin(keep(context, request, rest, min_hold_end, by)).await,
@@ -75,10 +71,13 @@ async fn keep(
     last.mode.clone_from(&request.mode);
     last.unattended = true;
     let reply = context.renew(&last, by).await.result?;
-    let answered = |answer| Reply::new(answer).with_incarnation(reply.incarnation.clone());
-    let answered = |answer| match reply.at {
-        Some(at) => answered(answer).at(at),
-        None => answered(answer),
+
+    let answered = |answer| {
+        let answered = Reply::new(answer).with_incarnation(reply.incarnation.clone());
+        match reply.at {
+            Some(at) => answered.at(at),
+            None => answered,
+        }
     };
     let remaining = match reply.answer {
         Renewed::Extended { remaining, .. } => remaining,
@@ -90,11 +89,13 @@ async fn keep(
     if remaining <= ttl.as_duration() {
         return Ok(answered(Released::Held));
     }
+
     let ttl = rest(min_hold_end, context.clock.now()).unwrap_or(Ttl::MIN);
     let mut shorter = ShortenRequest::new(request.names.clone(), request.token, ttl);
     shorter.retain = request.retain;
     shorter.value.clone_from(&request.value);
     let shortened = context.call(context.store.shorten(&shorter, by)).await.result?;
+
     Ok(shortened.map(|answer| match answer {
         Shortened::NotHeld(why) => ended(&why),
         _ => Released::Held,
@@ -115,14 +116,25 @@ fn ended(why: &NotHeld) -> Released {
 /// have read the acquire yet. Its reply counts for the window in place of the acquire's. Without
 /// room in the window, the keeper sends the first release too.
 pub(crate) fn release_unconfirmed(context: &Arc<Context>, job: Job, window: Option<WindowSlot>) {
-    let slot = || window.or_else(|| WindowSlot::try_for_release(context, job.names()));
-    let Some(slot) = rt::runtime_id().and_then(|_| slot()) else { return context.keeper.push(job) };
+    if rt::runtime_id().is_none() {
+        drop(window);
+        context.keeper.push(job);
+        return;
+    }
+    let slot = window.or_else(|| WindowSlot::try_for_release(context, job.names()));
+    let Some(slot) = slot else {
+        context.keeper.push(job);
+        return;
+    };
+
     // The keeper steps in if this runtime is blocked or ends. Sending both releases at once would
     // make a cancelled call cost more than a successful one.
-    let (request, now) = (job.request().clone(), context.clock.now());
+    let request = job.request().clone();
+    let now = context.clock.now();
     let timeouts = context.timeouts_at(now);
     let due = timeouts.single(now.saturating_add(timeouts.expected_reply()));
     let backup = context.keeper.push_backup(job, due);
+
     let context = Arc::clone(context);
     try_spawn(async move {
         let result = release_in(&slot, &context, &request, Moment::START, Moment::NEVER).await;
@@ -161,9 +173,11 @@ impl InFlight {
     }
 
     pub(crate) fn copies(&self) -> Copies {
-        match self.count {
-            0 => Copies::None,
-            count => Copies::Some { count, deadline: self.deadline.filter(|_| !self.unlimited) },
+        if self.count == 0 {
+            return Copies::None;
         }
+
+        let deadline = if self.unlimited { None } else { self.deadline };
+        Copies::Some { count: self.count, deadline }
     }
 }

@@ -7,10 +7,11 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 use fencelock_core::{LockName, Names};
+use fencelock_store::rt::IgnorePoison;
 
 /// Enough for callers that lock in a loop. Forgetting a name costs other clients one turn.
 pub(super) const MAX_NAMES: usize = 1_000;
@@ -37,6 +38,7 @@ impl<T: Clone> Contested<T> {
             }
             return;
         };
+
         Self::insert(&mut known, names, value);
     }
 
@@ -70,7 +72,7 @@ impl<T: Clone> Contested<T> {
 
     fn names(&self) -> MutexGuard<'_, HashMap<LockName, T>> {
         // No panic can leave this data inconsistent.
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.lock().ignore_poison()
     }
 }
 

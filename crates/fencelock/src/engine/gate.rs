@@ -24,13 +24,16 @@ use std::{
     collections::BTreeMap,
     future::poll_fn,
     pin::Pin,
-    sync::{Arc, PoisonError, Weak},
+    sync::{Arc, Weak},
     task::{Poll, Waker},
     time::Duration,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::{Clock, rt};
+use fencelock_store::{
+    Clock,
+    rt::{self, IgnorePoison},
+};
 
 use super::stalls::{self, Host, Monitored};
 use crate::types::sync::{Mutex, MutexGuard};
@@ -109,10 +112,12 @@ struct Slot<B> {
 
 impl<B> Slot<B> {
     fn is_overdue<P: Policy>(&self) -> bool {
-        let limit = match (self.is_running, self.is_pending) {
-            (false, _) => stalls::INTERVAL,
-            (true, true) => P::PATIENCE,
-            (true, false) => P::LONGEST_HOLD,
+        let limit = if !self.is_running {
+            stalls::INTERVAL
+        } else if self.is_pending {
+            P::PATIENCE
+        } else {
+            P::LONGEST_HOLD
         };
         stalls::INTERVAL * self.missed >= limit
     }
@@ -153,6 +158,7 @@ impl<P: Policy> Gate<P> {
         let number = state.handles;
         let is_free = state.enter_if_free(number, waiter);
         drop(state);
+
         let handle = SlotHandle { gate: self, number };
         if is_free { Ok(handle) } else { Err(handle) }
     }
@@ -172,14 +178,21 @@ impl<P: Policy> Gate<P> {
         if state.waiting() == 0 {
             return result;
         }
-        let admitted: Vec<_> = std::iter::from_fn(|| state.admit_next()).collect();
+
+        let mut admitted = Vec::new();
+        while let Some(waker) = state.admit_next() {
+            admitted.push(waker);
+        }
         drop(state);
-        admitted.into_iter().for_each(Waker::wake);
+
+        for waker in admitted {
+            waker.wake();
+        }
         result
     }
 
     fn state(&self) -> MutexGuard<'_, State<P>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().ignore_poison()
     }
 
     /// Returns `true` in a forked child, where a thread of the parent may have held the mutex.
@@ -194,9 +207,13 @@ impl<P: Policy> State<P> {
     }
 
     fn has_room(&self, waiter: &P::Waiter) -> bool {
+        if P::ORDERED && self.starting.is_some() {
+            return false;
+        }
+
         let is_priority = P::lane(waiter) == Lane::Priority;
         let used = if is_priority { self.priority_slots } else { self.slots.len() };
-        !(P::ORDERED && self.starting.is_some()) && used < self.policy.capacity(waiter)
+        used < self.policy.capacity(waiter)
     }
 
     fn enter_if_free(&mut self, number: u64, waiter: &P::Waiter) -> bool {
@@ -205,23 +222,35 @@ impl<P: Policy> State<P> {
             Lane::Priority => self.lanes[lane as usize].is_empty(),
             _ => self.waiting() == 0 && self.starting.is_none(),
         };
+
         let is_free = is_first && self.has_room(waiter);
         if is_free {
-            self.occupy(number, lane).is_running = true;
+            let slot = self.occupy(number, lane);
+            slot.is_running = true;
         }
         is_free
     }
 
-    fn admit_next(&mut self) -> Option<Waker> {
+    /// Returns the index of the lane whose turn it is, or `None` if no task waits.
+    fn lane_to_serve(&self) -> Option<usize> {
         let priority = Lane::Priority as usize;
-        let mut order = (priority..=priority).chain(self.next_lane..priority).chain(0..priority);
-        let lane = order.find(|lane| !self.lanes[*lane].is_empty())?;
+        if !self.lanes[priority].is_empty() {
+            return Some(priority);
+        }
+
+        let mut rotation = (self.next_lane..priority).chain(0..priority);
+        rotation.find(|&lane| !self.lanes[lane].is_empty())
+    }
+
+    fn admit_next(&mut self) -> Option<Waker> {
+        let lane = self.lane_to_serve()?;
         let (_, (waiter, _)) = self.lanes[lane].first_key_value()?;
         if !self.has_room(waiter) {
             return None;
         }
+
         let (number, (waiter, waker)) = self.lanes[lane].pop_first()?;
-        if lane != priority {
+        if lane != Lane::Priority as usize {
             self.next_lane = lane + 1;
         }
         self.occupy(number, P::lane(&waiter));
@@ -230,7 +259,10 @@ impl<P: Policy> State<P> {
     }
 
     fn occupy(&mut self, number: u64, lane: Lane) -> &mut Slot<P::Baton> {
-        self.priority_slots += usize::from(lane == Lane::Priority);
+        if lane == Lane::Priority {
+            self.priority_slots += 1;
+        }
+
         let slot = Slot {
             lane,
             waker: None,
@@ -243,15 +275,50 @@ impl<P: Policy> State<P> {
     }
 
     fn free(&mut self, number: u64) -> Option<Slot<P::Baton>> {
-        self.starting.take_if(|starting| *starting == number);
+        self.clear_starting(number);
+
         let slot = self.slots.remove(&number)?;
-        self.priority_slots -= usize::from(slot.lane == Lane::Priority);
+        if slot.lane == Lane::Priority {
+            self.priority_slots -= 1;
+        }
         Some(slot)
+    }
+
+    /// Stops holding newcomers back for this handle.
+    fn clear_starting(&mut self, number: u64) {
+        if self.starting == Some(number) {
+            self.starting = None;
+        }
+    }
+
+    /// Frees the slots of stalled tasks, and returns them for the caller to drop.
+    fn reclaim_stalled(&mut self) -> Vec<Slot<P::Baton>> {
+        let mut overdue = Vec::new();
+        for (&number, slot) in &self.slots {
+            if slot.is_overdue::<P>() {
+                overdue.push(number);
+            }
+        }
+
+        let mut stalled = Vec::new();
+        for number in overdue {
+            if let Some(slot) = self.free(number) {
+                stalled.push(slot);
+            }
+        }
+        stalled
+    }
+
+    fn needs_another_check(&self) -> bool {
+        self.joined
+            || self.waiting() > 0
+            || self.slots.values().any(|slot| !slot.is_running || slot.baton.is_some())
     }
 
     /// Empties the queue and returns its wakers. Each task that still runs rejoins at its position.
     fn roll_call(&mut self) -> impl Iterator<Item = Waker> + use<P> {
-        std::mem::take(&mut self.lanes).into_iter().flatten().map(|(_, (_, waker))| waker)
+        let lanes = std::mem::take(&mut self.lanes);
+        lanes.into_iter().flat_map(BTreeMap::into_values).map(|(_, waker)| waker)
     }
 }
 
@@ -266,40 +333,63 @@ impl<P: Policy> SlotHandle<P> {
     pub(crate) async fn admitted(&self, host: &dyn Host, waiter: &P::Waiter, end: Moment) -> bool {
         let mut is_first_poll = true;
         let admitted = poll_fn(|cx| {
-            if self.gate.is_forked() {
-                return Poll::Ready(false);
-            }
             let is_first_poll = std::mem::take(&mut is_first_poll);
-            let mut state = self.gate.state();
-            let lane = P::lane(waiter) as usize;
-            let is_known = state.lanes[lane].contains_key(&self.number);
-            if !is_known && !state.slots.contains_key(&self.number) {
-                state.joined = true;
-                state.rejoined |= !is_first_poll;
-                state.enter_if_free(self.number, waiter);
-            }
-            if let Some(slot) = state.slots.get_mut(&self.number) {
-                (slot.is_running, slot.missed) = (true, 0);
-                state.starting.take_if(|starting| !P::ORDERED && *starting == self.number);
-                return Poll::Ready(true);
-            }
-            state.lanes[lane].insert(self.number, (waiter.clone(), cx.waker().clone()));
-            let was_monitored = std::mem::replace(&mut state.is_monitored, true);
-            // This task may have rejoined ahead of one that needs more room.
-            let next = state.admit_next();
-            drop(state);
-            next.into_iter().for_each(Waker::wake);
-            if !was_monitored {
-                host.monitor(Arc::downgrade(&self.gate) as Weak<dyn Monitored>);
-            }
-            // Check this last, so that a concurrent `close` is either seen here or wakes this task.
-            if host.is_closed() { Poll::Ready(false) } else { Poll::Pending }
+            self.poll_admitted(host, waiter, cx.waker(), is_first_poll)
         });
+
         if end == Moment::NEVER {
             return admitted.await;
         }
+
         // Boxed, so that a task without a limit does not carry a timer.
-        rt::first(admitted, Box::pin(sleep_until(host.clock(), end))).await.unwrap_or(false)
+        let timer = Box::pin(sleep_until(host.clock(), end));
+        rt::first(admitted, timer).await.unwrap_or(false)
+    }
+
+    fn poll_admitted(
+        &self,
+        host: &dyn Host,
+        waiter: &P::Waiter,
+        waker: &Waker,
+        is_first_poll: bool,
+    ) -> Poll<bool> {
+        if self.gate.is_forked() {
+            return Poll::Ready(false);
+        }
+
+        let mut state = self.gate.state();
+        let lane = P::lane(waiter) as usize;
+        let is_known = state.lanes[lane].contains_key(&self.number);
+        if !is_known && !state.slots.contains_key(&self.number) {
+            state.joined = true;
+            state.rejoined |= !is_first_poll;
+            state.enter_if_free(self.number, waiter);
+        }
+
+        if let Some(slot) = state.slots.get_mut(&self.number) {
+            slot.is_running = true;
+            slot.missed = 0;
+            if !P::ORDERED {
+                state.clear_starting(self.number);
+            }
+            return Poll::Ready(true);
+        }
+
+        state.lanes[lane].insert(self.number, (waiter.clone(), waker.clone()));
+        let was_monitored = std::mem::replace(&mut state.is_monitored, true);
+        // This task may have rejoined ahead of one that needs more room.
+        let next = state.admit_next();
+        drop(state);
+
+        if let Some(next) = next {
+            next.wake();
+        }
+        if !was_monitored {
+            host.monitor(Arc::downgrade(&self.gate) as Weak<dyn Monitored>);
+        }
+
+        // Check this last, so that a concurrent `close` is either seen here or wakes this task.
+        if host.is_closed() { Poll::Ready(false) } else { Poll::Pending }
     }
 
     /// Runs `future`, and keeps the slot for as long as it is polled.
@@ -308,12 +398,12 @@ impl<P: Policy> SlotHandle<P> {
             let poll = Pin::new(&mut future).poll(cx);
             if (poll.is_pending() || P::ORDERED) && !self.gate.is_forked() {
                 self.gate.change(|state| {
-                    state.starting.take_if(|starting| *starting == self.number);
-                    if let Some(slot) = state.slots.get_mut(&self.number) {
-                        slot.missed = 0;
-                        slot.is_pending = poll.is_pending();
-                        slot.waker = poll.is_pending().then(|| cx.waker().clone());
-                    }
+                    state.clear_starting(self.number);
+
+                    let Some(slot) = state.slots.get_mut(&self.number) else { return };
+                    slot.missed = 0;
+                    slot.is_pending = poll.is_pending();
+                    slot.waker = if slot.is_pending { Some(cx.waker().clone()) } else { None };
                 });
             }
             poll
@@ -327,7 +417,9 @@ impl<P: Policy> SlotHandle<P> {
         let mut state = self.gate.state();
         let Some(slot) = state.slots.get_mut(&self.number) else { return };
         slot.baton = Some(baton);
-        if state.slots.len() > 1 && !std::mem::replace(&mut state.is_monitored, true) {
+
+        if state.slots.len() > 1 && !state.is_monitored {
+            state.is_monitored = true;
             drop(state);
             host.monitor(Arc::downgrade(&self.gate) as Weak<dyn Monitored>);
         }
@@ -337,19 +429,22 @@ impl<P: Policy> SlotHandle<P> {
     pub(crate) fn pass(&self, baton: impl FnOnce(&mut P, &P::Waiter) -> Option<P::Baton>) -> bool {
         let mut guard = self.gate.state();
         let state = &mut *guard;
-        if state.slots.contains_key(&self.number)
-            && let Some(first) = state.lanes[Lane::Normal as usize].first_entry()
-            && let Some(baton) = baton(&mut state.policy, &first.get().0)
-        {
-            let (number, (_, waker)) = first.remove_entry();
-            let own = state.free(self.number);
-            state.occupy(number, Lane::Normal).baton = Some(baton);
-            drop(guard);
-            drop(own);
-            waker.wake();
-            return true;
+        if !state.slots.contains_key(&self.number) {
+            return false;
         }
-        false
+        let Some(first) = state.lanes[Lane::Normal as usize].first_entry() else { return false };
+        let (waiter, _) = first.get();
+        let Some(baton) = baton(&mut state.policy, waiter) else { return false };
+
+        let (number, (_, waker)) = first.remove_entry();
+        let own_slot = state.free(self.number);
+        let next_slot = state.occupy(number, Lane::Normal);
+        next_slot.baton = Some(baton);
+        drop(guard);
+
+        drop(own_slot);
+        waker.wake();
+        true
     }
 
     /// Leaves the queue, and returns the baton if one came with a slot. The slot is kept.
@@ -364,9 +459,12 @@ impl<P: Policy> SlotHandle<P> {
         if self.gate.is_forked() {
             return;
         }
+
         // The slot is dropped with no mutex held, because dropping a baton can advance the queue.
         let _slot = self.gate.change(|state| {
-            state.lanes.iter_mut().for_each(|lane| drop(lane.remove(&self.number)));
+            for lane in &mut state.lanes {
+                lane.remove(&self.number);
+            }
             state.free(self.number)
         });
     }
@@ -392,37 +490,45 @@ impl<P: Policy> Monitored for Gate<P> {
         let mut woken = Vec::new();
         let (stalled, is_monitored) = self.change(|state| {
             // A long roll call delays the tasks that have slots, which is no stall.
-            if std::mem::take(&mut state.rejoined) {
+            if state.rejoined {
+                state.rejoined = false;
                 return (Vec::new(), true);
             }
-            let probed = state.slots.iter().filter(|(_, slot)| slot.is_overdue::<P>());
-            let stalled: Vec<_> = probed.map(|(number, _)| *number).collect();
-            let stalled: Vec<_> = stalled.into_iter().filter_map(|it| state.free(it)).collect();
+
+            let stalled = state.reclaim_stalled();
             for slot in state.slots.values_mut() {
                 slot.missed += 1;
-                woken.extend(slot.waker.take());
+                if let Some(waker) = slot.waker.take() {
+                    woken.push(waker);
+                }
             }
+
             // More waiters of the same runtime or future may follow, so skip all of them at once.
             state.cooldown = state.cooldown.saturating_sub(1);
             if state.cooldown == 0 && stalled.iter().any(|slot| !slot.is_running) {
                 state.cooldown = state.waiting() / WAKEUPS_PER_CHECK;
                 woken.extend(state.roll_call());
             }
-            state.is_monitored = std::mem::take(&mut state.joined)
-                || state.waiting() > 0
-                || state.slots.values().any(|slot| !slot.is_running || slot.baton.is_some());
+
+            state.is_monitored = state.needs_another_check();
+            state.joined = false;
             if !state.is_monitored {
                 state.cooldown = 0;
             }
             (stalled, state.is_monitored)
         });
+
         drop(stalled);
-        woken.into_iter().for_each(Waker::wake);
+        for waker in woken {
+            waker.wake();
+        }
         is_monitored
     }
 
     fn wake_all(&self) {
         let woken = self.state().roll_call();
-        woken.for_each(Waker::wake);
+        for waker in woken {
+            waker.wake();
+        }
     }
 }

@@ -5,10 +5,11 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, Weak},
 };
 
 use fencelock_core::{Inspection, LockName, Mode, Moment, Names, Owner};
+use fencelock_store::rt::IgnorePoison;
 
 use super::{contested::Contested, context::Context, window::inspect};
 use crate::lease::{LeaseCell, Mailbox};
@@ -32,21 +33,24 @@ impl Owners {
         mailbox: &Arc<Mailbox>,
     ) -> Option<Registration> {
         let Mode::Owned(owner) = mode else { return None };
-        let (name, owner, mailbox) = (names.first().clone(), owner.clone(), Arc::clone(mailbox));
+        let name = names.first().clone();
+        let owner = owner.clone();
+        let mailbox = Arc::clone(mailbox);
+
         let mut waiters = self.waiters();
-        waiters
-            .entry(name.clone())
-            .or_default()
-            .entry(owner.clone())
-            .or_default()
-            .push(Arc::clone(&mailbox));
+        let owners = waiters.entry(name.clone()).or_default();
+        let mailboxes = owners.entry(owner.clone()).or_default();
+        mailboxes.push(Arc::clone(&mailbox));
+
         Some(Registration { waiters: Arc::clone(&self.waiters), name, owner, mailbox })
     }
 
     /// Records a grant if it has an owner, and wakes that owner's waiters.
     pub(crate) fn granted(&self, cell: &Arc<LeaseCell>) {
-        let (names, mode) = (&cell.info.names, &cell.info.mode);
+        let names = &cell.info.names;
+        let mode = &cell.info.mode;
         let Mode::Owned(owner) = mode else { return };
+
         if !self.is_nested(names, mode) {
             self.granted.note(names, Some((owner.clone(), Arc::downgrade(cell))));
         }
@@ -60,22 +64,26 @@ impl Owners {
 
     /// Returns `true` if `mode` has an owner whose outermost hold has not ended.
     pub(crate) fn is_nested(&self, names: &Names, mode: &Mode) -> bool {
-        self.outermost(names, mode).and_then(|it| it.upgrade()).is_some_and(|it| !it.is_over())
+        let outermost = self.outermost(names, mode).and_then(|cell| cell.upgrade());
+        outermost.is_some_and(|cell| !cell.is_over())
     }
 
     fn outermost(&self, names: &Names, mode: &Mode) -> Option<Weak<LeaseCell>> {
         let Mode::Owned(owner) = mode else { return None };
-        self.granted.wanted(names).filter(|(last, _)| last == owner).map(|(_, cell)| cell)
+        let (last_owner, cell) = self.granted.wanted(names)?;
+        if last_owner == *owner { Some(cell) } else { None }
     }
 
     /// Makes every waiter of `owner` retry.
     pub(crate) fn wake(&self, name: &LockName, owner: &Owner) {
         let mailboxes = self.waiters().get(name).and_then(|owners| owners.get(owner).cloned());
-        mailboxes.into_iter().flatten().for_each(|mailbox| mailbox.request_retry());
+        for mailbox in mailboxes.unwrap_or_default() {
+            mailbox.request_retry();
+        }
     }
 
     fn waiters(&self) -> MutexGuard<'_, Waiters> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiters.lock().ignore_poison()
     }
 }
 
@@ -86,10 +94,14 @@ impl Owners {
 pub(crate) async fn wake_winner(context: &Context, names: &Names, mode: &Mode, end: Moment) {
     let name = names.first();
     let is_other = |owner: &Owner| !matches!(mode, Mode::Owned(own) if own == owner);
-    if !context.owners.waiters().get(name).is_some_and(|owners| owners.keys().any(is_other)) {
+    let others_wait =
+        context.owners.waiters().get(name).is_some_and(|owners| owners.keys().any(is_other));
+    if !others_wait {
         return;
     }
-    if let Some(Some(owner)) = context.clock.timeout_at(end, current_owner(context, names)).await
+
+    let winner = context.clock.timeout_at(end, current_owner(context, names)).await.flatten();
+    if let Some(owner) = winner
         && is_other(&owner)
     {
         context.owners.wake(name, &owner);
@@ -117,9 +129,10 @@ pub(crate) struct Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut waiters = self.waiters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiters = self.waiters.lock().ignore_poison();
         let Some(owners) = waiters.get_mut(&self.name) else { return };
         let Some(mailboxes) = owners.get_mut(&self.owner) else { return };
+
         mailboxes.retain(|mailbox| !Arc::ptr_eq(mailbox, &self.mailbox));
         if mailboxes.is_empty() {
             owners.remove(&self.owner);

@@ -10,8 +10,10 @@ use crate::{lease::LeaseCell, types::sync::try_spawn};
 /// Reserves more fencing tokens if needed, in a task on the caller's runtime.
 pub(crate) fn reserve_more(context: &Arc<Context>, cell: &Arc<LeaseCell>) {
     let Some(count) = cell.local.wants_range() else { return };
-    let (context, cell) = (Arc::clone(context), Arc::clone(cell));
-    try_spawn(Reservation { cell, count, last: None }.run(context));
+
+    let context = Arc::clone(context);
+    let reservation = Reservation { cell: Arc::clone(cell), count, last: None };
+    try_spawn(reservation.run(context));
 }
 
 /// A reservation in progress. Dropping it, even with its runtime, allows the next one.
@@ -43,6 +45,7 @@ async fn fetch(
     let mut request = cell.renew_request();
     request.reserve = count;
     request.listener = listener;
+
     let response = context.renew_lease(cell, &request).await?;
     match response.result.ok()?.answer {
         Renewed::Extended { remaining, last_fence, waiting, revoked } => {

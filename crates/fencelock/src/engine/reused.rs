@@ -7,11 +7,11 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use fencelock_core::{AcquireRequest, Names, Proof, ReleaseRequest, Token};
-use fencelock_store::rt;
+use fencelock_store::rt::{self, IgnorePoison};
 
 /// The token that may release. It stays locked while an attempt or a release is in flight.
 type Latest = Arc<rt::sync::Mutex<Token>>;
@@ -35,10 +35,11 @@ impl ReusedValues {
     }
 
     fn entry(&self, request: &AcquireRequest) -> (Arc<Proof>, Latest) {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock().ignore_poison();
         if entries.len() == entries.capacity() {
             entries.retain(|(_, value), _| Arc::strong_count(value) > 1);
         }
+
         let entry = entries.entry((request.names.clone(), Arc::new(request.value())));
         let value = Arc::clone(&entry.key().1);
         let latest = entry.or_insert_with(|| Arc::new(rt::sync::Mutex::new(request.token)));
@@ -48,9 +49,13 @@ impl ReusedValues {
     /// Returns the latest attempt for this release's value, or `None` if the value is not reused.
     pub(crate) fn latest(&self, release: &ReleaseRequest) -> Option<Latest> {
         let value = release.value.as_ref()?;
-        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.entries.lock().ignore_poison();
         let (key, latest) = entries.get_key_value(&(release.names.clone(), Arc::clone(value)))?;
+
         // An equal value in another allocation comes from another client's ticket.
-        Arc::ptr_eq(&key.1, value).then(|| Arc::clone(latest))
+        if !Arc::ptr_eq(&key.1, value) {
+            return None;
+        }
+        Some(Arc::clone(latest))
     }
 }

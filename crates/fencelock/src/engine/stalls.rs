@@ -4,11 +4,11 @@
 
 use std::{
     panic::{self, AssertUnwindSafe},
-    sync::{PoisonError, Weak},
+    sync::Weak,
     time::Duration,
 };
 
-use fencelock_store::Clock;
+use fencelock_store::{Clock, rt::IgnorePoison};
 
 use crate::types::sync::{Mutex, MutexGuard};
 
@@ -41,7 +41,7 @@ pub(crate) struct StallMonitor {
 
 impl StallMonitor {
     fn gates(&self) -> MutexGuard<'_, Vec<Weak<dyn Monitored>>> {
-        self.gates.lock().unwrap_or_else(PoisonError::into_inner)
+        self.gates.lock().ignore_poison()
     }
 
     /// Adds `gate` until it has no waiters. Returns `true` if the caller must schedule a check.
@@ -54,7 +54,9 @@ impl StallMonitor {
     /// Wakes the waiters of all gates, because the client is closed.
     pub(crate) fn close(&self) {
         let gates = self.gates().clone();
-        gates.iter().filter_map(Weak::upgrade).for_each(|gate| gate.wake_all());
+        for gate in gates.iter().filter_map(Weak::upgrade) {
+            gate.wake_all();
+        }
     }
 
     /// Checks each gate. Returns `true` if the caller must schedule another check.
@@ -67,6 +69,7 @@ impl StallMonitor {
             let check = AssertUnwindSafe(|| gate.upgrade().is_some_and(|gate| gate.check()));
             panic::catch_unwind(check).unwrap_or(true)
         });
+
         let mut gates = self.gates();
         gates.splice(..checked, needed);
         !gates.is_empty()

@@ -11,12 +11,15 @@
 use std::{
     collections::HashMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use fencelock_core::{ListenerId, Moment, Renewed, Ttl};
-use fencelock_store::{StoreErrorKind, Subscription, WakeupSink, rt};
+use fencelock_store::{
+    StoreErrorKind, Subscription, WakeupSink,
+    rt::{self, IgnorePoison},
+};
 
 use super::context::Context;
 use crate::{
@@ -45,7 +48,7 @@ const FAILED_PAUSE: Duration = Duration::from_millis(200);
 
 impl Subscriptions {
     fn slots(&self) -> MutexGuard<'_, HashMap<rt::RuntimeId, Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock().ignore_poison()
     }
 
     /// Returns this runtime's subscriber, if it has a live one.
@@ -62,7 +65,11 @@ impl Subscriptions {
     /// Returns this runtime's subscriber, subscribing if needed, or `None` if wakeups are
     /// unavailable. A separate task subscribes, because the caller may be cancelled or leaked.
     pub(crate) async fn open(&self, context: &Arc<Context>) -> Option<Arc<Subscriber>> {
-        let runtime = rt::runtime_id().filter(|_| context.store.capabilities().wakeups)?;
+        let runtime = rt::runtime_id()?;
+        if !context.store.capabilities().wakeups {
+            return None;
+        }
+
         let opened = {
             let mut slots = self.slots();
             match slots.get(&runtime) {
@@ -76,6 +83,7 @@ impl Subscriptions {
                     let old = slots.insert(runtime, Slot::Opening(Arc::clone(&opened)));
                     drop(slots);
                     drop(old);
+
                     let context = Arc::clone(context);
                     let opening =
                         Opening { context, runtime, slot: None, done: Arc::clone(&opened) };
@@ -84,6 +92,7 @@ impl Subscriptions {
                 }
             }
         };
+
         opened.wait().await;
         self.live()
     }
@@ -122,7 +131,8 @@ impl Opening {
         let by = context.timeouts().repeatable(Moment::NEVER);
         let subscriber = Arc::new(Subscriber::new(context.clock.clone()));
         let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
-        self.slot = Some(match context.store.listen(sink, by).await {
+
+        let slot = match context.store.listen(sink, by).await {
             Ok(subscription) => {
                 // Set this before the subscriber is published.
                 let _first = subscriber.listener.set(subscription.listener);
@@ -135,7 +145,8 @@ impl Opening {
                 let pause = if refused { REFUSED_PAUSE } else { FAILED_PAUSE };
                 Slot::Unavailable(context.clock.now().saturating_add(pause))
             }
-        });
+        };
+        self.slot = Some(slot);
     }
 }
 
@@ -144,25 +155,32 @@ impl Drop for Opening {
         if self.context.is_forked() {
             return;
         }
+
         let now = self.context.clock.now();
         let mut slots = self.context.subscriptions.slots();
         // Remove the slots of ended runtimes, and expired failures.
         let gone: Vec<_> = slots.extract_if(|_, slot| slot.is_over(now)).collect();
+
         let old = slots.remove(&self.runtime);
         // A client that was closed meanwhile has no subscriptions.
-        if let Some(slot) = self.slot.take_if(|_| old.is_some()) {
+        if old.is_some()
+            && let Some(slot) = self.slot.take()
+        {
             slots.insert(self.runtime, slot);
         }
+
         drop(slots);
         // Dropping a subscription calls the store, so unlock first.
-        drop((gone, old));
+        drop(gone);
+        drop(old);
         let _first = self.done.set(());
     }
 }
 
 impl fmt::Debug for Subscriptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (runtimes, routes) = (self.count(), self.routes());
+        let runtimes = self.count();
+        let routes = self.routes();
         f.debug_struct("Subscriptions")
             .field("runtimes", &runtimes)
             .field("routes", &routes)
@@ -202,21 +220,26 @@ pub(crate) async fn begin(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Opti
     if cell.route.get().is_some() || !cell.limits.begin_to_listen() {
         return None;
     }
+
     let subscriber = context.subscriptions.open(context).await?;
     let listener = subscriber.listener()?;
-    cell.route.set(subscriber.route_lease(cell)).is_ok().then_some(listener)
+    let route = subscriber.route_lease(cell);
+    cell.route.set(route).ok()?;
+    Some(listener)
 }
 
 /// Registers this runtime's subscription for a lease granted without one.
 async fn listen_for(context: Arc<Context>, cell: Arc<LeaseCell>) {
     let Some(listener) = begin(&context, &cell).await else { return };
+
     let mut request = cell.renew_request();
     request.listener = Some(listener);
     // A renewal never shortens a lease, and this one should not extend it.
     request.ttl = Ttl::MIN;
+
     let Some(response) = context.renew_lease(&cell, &request).await else { return };
-    if let Ok(Renewed::Extended { waiting, revoked, .. }) =
-        response.result.map(|reply| reply.answer)
+    if let Ok(reply) = response.result
+        && let Renewed::Extended { waiting, revoked, .. } = reply.answer
     {
         cell.learn(waiting, revoked);
     }

@@ -10,12 +10,15 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use fencelock_core::{InspectRequest, Inspection, Moment, Names};
-use fencelock_store::{Outcome, StoreError, StoreErrorKind, rt};
+use fencelock_store::{
+    Outcome, StoreError, StoreErrorKind,
+    rt::{self, IgnorePoison},
+};
 
 use super::{
     context::Context,
@@ -62,18 +65,23 @@ pub(crate) struct Windows(Mutex<HashMap<Key, Arc<Gate<Window>>>>);
 
 impl Windows {
     fn get(context: &Context, names: &Names, traffic: Traffic) -> Arc<Gate<Window>> {
-        let (shard, is_for_repeats) =
-            (context.store.shard(names.first()), traffic == Traffic::Repeat);
+        let shard = context.store.shard(names.first());
+        let is_for_repeats = traffic == Traffic::Repeat;
         let key = Key { runtime: rt::runtime_id(), shard, is_for_repeats };
-        let mut windows = context.windows.0.lock().unwrap_or_else(PoisonError::into_inner);
+
+        let mut windows = context.windows.0.lock().ignore_poison();
         if let Some(window) = windows.get(&key) {
             return Arc::clone(window);
         }
+
         if windows.len() >= MAX_IDLE_WINDOWS {
             windows.retain(|_, window| Arc::strong_count(window) > 1);
         }
+
         let size = if is_for_repeats { MIN_SIZE } else { INITIAL_SIZE };
-        Arc::clone(windows.entry(key).or_insert(Gate::new(Window { size, ..Window::default() })))
+        let window = Gate::new(Window { size, ..Window::default() });
+        windows.insert(key, Arc::clone(&window));
+        window
     }
 }
 
@@ -83,7 +91,8 @@ pub(crate) struct WindowSlot(SlotHandle<Window>);
 impl WindowSlot {
     /// Takes room for a release if there is any.
     pub(super) fn try_for_release(context: &Context, names: &Names) -> Option<Self> {
-        Windows::get(context, names, Traffic::Release).try_enter(&Traffic::Release).ok().map(Self)
+        let window = Windows::get(context, names, Traffic::Release);
+        window.try_enter(&Traffic::Release).ok().map(Self)
     }
 
     /// Waits for room in the window until `limit`, which may move later meanwhile.
@@ -97,6 +106,7 @@ impl WindowSlot {
             Ok(handle) => return Ok(Self(handle)),
             Err(handle) => handle,
         };
+
         let start = context.clock.now();
         while !handle.admitted(context, &traffic, limit()).await {
             if context.is_closed() && matches!(traffic, Traffic::Release | Traffic::Repeat) {
@@ -106,12 +116,14 @@ impl WindowSlot {
             if context.is_closed() || context.is_forked() {
                 return Err(closed());
             }
+
             let now = context.clock.now();
             if now >= limit() {
                 let waited = now.saturating_since(start);
                 return Err(handle.gate().update(|window, _| window.overload(waited)));
             }
         }
+
         Ok(Self(handle))
     }
 
@@ -142,9 +154,13 @@ pub(crate) fn closed() -> StoreError {
 pub(crate) async fn inspect(context: &Context, names: &Names) -> Option<Inspection> {
     let slot =
         WindowSlot::acquire(context, names, Traffic::Acquire, || Moment::NEVER).await.ok()?;
-    let (request, now) = (InspectRequest::new(names.first().clone()), context.clock.now());
-    let call = context.store.inspect(&request, context.timeouts_at(now).single(Moment::NEVER));
-    Some(slot.send(context, now, call, Result::is_ok).await.ok()?.answer)
+
+    let request = InspectRequest::new(names.first().clone());
+    let now = context.clock.now();
+    let by = context.timeouts_at(now).single(Moment::NEVER);
+    let call = context.store.inspect(&request, by);
+    let reply = slot.send(context, now, call, Result::is_ok).await.ok()?;
+    Some(reply.answer)
 }
 
 #[derive(Clone, Copy)]
@@ -194,39 +210,50 @@ impl Window {
         let Sample { sent, ended, is_reply } = sample;
         let took = ended.saturating_since(sent);
         self.last = Some(sample);
+
         // A delay that the smallest window does not cure is not this client's backlog.
         let is_smallest = self.size < MIN_SIZE * 2 && sent >= self.halved_at;
         let is_new_route = is_smallest && self.is_late(took, timeout);
-        if is_reply && (is_new_route || self.shortest.is_none_or(|shortest| took < shortest)) {
+        let is_shortest = self.shortest.is_none_or(|shortest| took < shortest);
+        if is_reply && (is_new_route || is_shortest) {
             self.shortest = Some(took);
         }
+
         if !self.is_late(took, timeout) {
-            self.size = (self.size + usize::from(is_reply && is_full)).min(MAX_SIZE);
+            if is_reply && is_full {
+                self.size = (self.size + 1).min(MAX_SIZE);
+            }
         } else if !is_reply {
             // The store may still have to execute this request and its clean-up.
-            (self.size, self.halved_at) = (MIN_SIZE, ended);
+            self.size = MIN_SIZE;
+            self.halved_at = ended;
         } else if sent >= self.halved_at {
             // The requests that were already in flight would be late for the same reason.
-            (self.size, self.halved_at) = ((self.size / 2).max(MIN_SIZE), ended);
+            self.size = (self.size / 2).max(MIN_SIZE);
+            self.halved_at = ended;
         }
     }
 
     /// A reply that nearly times out is late, unless the store is that slow in any case.
     fn is_late(&self, took: Duration, timeout: Duration) -> bool {
-        let (shortest, nearly_timeout) = (self.shortest.unwrap_or_default(), timeout / 4 * 3);
+        let shortest = self.shortest.unwrap_or_default();
+        let nearly_timeout = timeout / 4 * 3;
+
         let slow_store = (shortest * SLOW_STORE_ROUND_TRIPS).min(nearly_timeout * MAX_STRETCH);
-        took > (shortest * BATCH_ROUND_TRIPS + TOLERANCE).min(nearly_timeout).max(slow_store)
+        let batching_store = (shortest * BATCH_ROUND_TRIPS + TOLERANCE).min(nearly_timeout);
+        took > batching_store.max(slow_store)
     }
 
     fn overload(&self, waited: Duration) -> StoreError {
         let store = match self.last {
             None => "the store has not replied yet".to_owned(),
-            Some(Sample { sent, ended, is_reply }) => format!(
-                "the last request {} {}",
-                if is_reply { "took" } else { "failed after" },
-                rounded(ended.saturating_since(sent))
-            ),
+            Some(Sample { sent, ended, is_reply }) => {
+                let verb = if is_reply { "took" } else { "failed after" };
+                let took = rounded(ended.saturating_since(sent));
+                format!("the last request {verb} {took}")
+            }
         };
+
         StoreError::unavailable(format!(
             "the client is overloaded: the request was not sent within {}, because earlier \
              requests were waiting for the store and {store}",
