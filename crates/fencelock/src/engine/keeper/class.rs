@@ -35,7 +35,8 @@ pub(super) struct Class {
 
 /// Returns the class for a lease of this duration.
 pub(super) fn class_of(term: Duration) -> u32 {
-    u32::try_from(term.as_millis()).unwrap_or(u32::MAX).max(1).ilog2()
+    let millis = u32::try_from(term.as_millis()).unwrap_or(u32::MAX);
+    millis.max(1).ilog2()
 }
 
 /// Returns the shortest duration in a class.
@@ -72,6 +73,7 @@ impl Class {
             self.exact.insert(end, timer);
             return end;
         }
+
         let at = coarse(class, due, now);
         self.waiting.insert(at, timer);
         at
@@ -81,6 +83,7 @@ impl Class {
     pub(super) fn collect_due(&mut self, class: u32, slab: &mut Slab, now: Moment) {
         let soon = now.saturating_add(shortest(class) / Self::SLACK_DIVISOR);
         let along = if self.waiting.first() <= now { soon } else { now };
+
         while let Some((_, timer)) = self.exact.pop(now).or_else(|| self.waiting.pop(along)) {
             match slab.at(timer) {
                 Some(slot) => self.ready.insert(coarse(class, slot.end(), now), timer),
@@ -94,11 +97,13 @@ impl Class {
         let mut ended = Vec::new();
         // The caller ends or reschedules them. This timer is a fallback.
         let again = now.saturating_add(shortest(class) / 10);
+
         while let Some((_, timer)) = self.ready.pop(now) {
             let Some(cell) = slab.at(timer).and_then(|slot| slot.cell().map(Arc::clone)) else {
                 slab.dropped();
                 continue;
             };
+
             let timer = slab.replace(timer);
             self.exact.insert(again, timer);
             ended.push(LeaseRef { timer, cell });
@@ -118,12 +123,14 @@ impl Class {
         if self.running >= Self::RUNNING_MAX || self.next_start(gap) > now {
             return None;
         }
+
         let mut batch = Vec::new();
         let mut room = RenewRequest::MAX_BATCH;
         gather(&mut self.ready, slab, &mut room, &mut batch);
         if batch.is_empty() {
             return None;
         }
+
         for kept in &mut batch {
             // Schedule a common retry in case no reply arrives.
             let Some(slot) = slab.at(kept.timer) else { continue };
@@ -133,6 +140,7 @@ impl Class {
             kept.timer = slab.replace(kept.timer);
             self.exact.insert(again, kept.timer);
         }
+
         self.running += 1;
         self.pace = self.pace.max(now).saturating_add(gap);
         Some(batch)
@@ -178,14 +186,18 @@ fn gather(timers: &mut Timers, slab: &mut Slab, room: &mut usize, batch: &mut Ve
             slab.dropped();
             continue;
         };
-        let (keys, cell) = (slot.keys(), slot.cell().map(Arc::clone));
+
+        let keys = slot.keys();
         if keys > *room && !batch.is_empty() {
             // A set that does not fit goes first in the next batch.
             timers.insert(at, timer);
             return;
         }
+
         *room = room.saturating_sub(keys);
-        batch.extend(cell.map(|cell| LeaseRef { timer, cell }));
+        if let Some(cell) = slot.cell() {
+            batch.push(LeaseRef { timer, cell: Arc::clone(cell) });
+        }
     }
 }
 
@@ -193,5 +205,6 @@ fn gather(timers: &mut Timers, slab: &mut Slab, room: &mut usize, batch: &mut Ve
 fn gap(class: u32, leases: usize) -> Duration {
     const LONGEST: Duration = Duration::from_millis(10);
     let batches = u32::try_from(leases / RenewRequest::MAX_BATCH).unwrap_or(u32::MAX);
-    (shortest(class) / 36 / batches.saturating_add(1)).min(LONGEST)
+    let spread = shortest(class) / 36;
+    (spread / batches.saturating_add(1)).min(LONGEST)
 }

@@ -6,7 +6,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -15,7 +15,7 @@ use std::{
 use fencelock_core::Moment;
 use fencelock_store::{
     fork::{self, PerProcess},
-    rt,
+    rt::{self, IgnorePoison},
 };
 
 use super::{Keeper, sys};
@@ -32,7 +32,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// Returns the clients of this process. A forked child does not wait for its parent's.
 fn clients() -> MutexGuard<'static, Vec<Weak<Context>>> {
     static CLIENTS: PerProcess<Mutex<Vec<Weak<Context>>>> = PerProcess::new();
-    CLIENTS.get().lock().unwrap_or_else(PoisonError::into_inner)
+    CLIENTS.get().lock().ignore_poison()
 }
 
 /// Makes the exit of this process wait for the client's pending releases.
@@ -46,6 +46,7 @@ pub(super) fn register(context: &Arc<Context>) {
             let _registered = sys::at_exit(wait_for_releases);
         }
     }
+
     let mut contexts = clients();
     if contexts.len() == contexts.capacity() {
         contexts.retain(|context| context.strong_count() > 0);
@@ -58,14 +59,18 @@ extern "C" fn wait_for_releases() {
     let contexts: Vec<_> = clients().iter().filter_map(Weak::upgrade).collect();
     let start = rt::monotonic_now();
     let mut waits: Vec<_> = contexts.iter().map(|context| Wait::begin(context, start)).collect();
+
     loop {
         let now = rt::monotonic_now();
         waits.retain_mut(|wait| wait.continues(now));
-        match waits.first() {
-            Some(wait) if now.saturating_since(start) < EXIT_LIMIT => wait.pause(),
-            _ => break,
+
+        let Some(wait) = waits.first() else { break };
+        if now.saturating_since(start) >= EXIT_LIMIT {
+            break;
         }
+        wait.pause();
     }
+
     // Dropping the last reference would close a store, which may need thread-locals.
     std::mem::forget(contexts);
 }
@@ -96,22 +101,29 @@ impl<'a> Wait<'a> {
     fn continues(&mut self, now: Moment) -> bool {
         let state = self.keeper.state();
         if state.jobs.confirmed() != self.confirmed {
-            (self.confirmed, self.last_progress) = (state.jobs.confirmed(), now);
+            self.confirmed = state.jobs.confirmed();
+            self.last_progress = now;
         }
-        let awaited = |id| state.awaited_by_close < id && id <= self.last_job;
-        now.saturating_since(self.last_progress) < self.patience && state.jobs.any_pending(awaited)
+
+        if now.saturating_since(self.last_progress) >= self.patience {
+            return false;
+        }
+        state.jobs.any_pending(|id| state.awaited_by_close < id && id <= self.last_job)
     }
 
     fn pause(&self) {
-        drop(self.keeper.drained.wait_timeout(self.keeper.state(), CHECK_INTERVAL));
+        let state = self.keeper.state();
+        drop(self.keeper.drained.wait_timeout(state, CHECK_INTERVAL));
     }
 }
 
 /// Returns how long to wait for a confirmation. A store that needs longer than the client's
 /// timeouts cannot be used at all.
 fn patience(settings: &Settings, round_trip: Duration) -> Duration {
-    let timeouts = [settings.discovery, settings.connect_timeout, settings.request_timeout];
-    let most = timeouts.into_iter().fold(Duration::ZERO, Duration::saturating_add);
+    let most = settings
+        .discovery
+        .saturating_add(settings.connect_timeout)
+        .saturating_add(settings.request_timeout);
     round_trip.saturating_mul(ROUND_TRIPS).max(MIN_PATIENCE).min(most)
 }
 

@@ -60,12 +60,15 @@ pub(super) struct Unconfirmed {
 impl Unconfirmed {
     /// Describes why the lock may still be held.
     pub(super) fn error(self, store: &Arc<str>) -> Error {
-        let cause = match self.deferred {
-            true => "the lock was not released, because its work is still running",
-            false => "the release was still pending",
+        let cause = if self.deferred {
+            "the lock was not released, because its work is still running"
+        } else {
+            "the release was still pending"
         };
-        let pending = || Error::unreleased(StoreError::unknown(cause));
-        self.last_error.unwrap_or_else(pending).with_lock(&self.names, store)
+
+        let error =
+            self.last_error.unwrap_or_else(|| Error::unreleased(StoreError::unknown(cause)));
+        error.with_lock(&self.names, store)
     }
 }
 
@@ -78,20 +81,16 @@ impl Job {
             Some(stray) => (stray.copies, end.max(stray.until)),
         };
         let min_hold_end = cell.limits.min_hold_end();
-        Self {
-            min_hold_end,
-            had_guard: true,
-            ..Self::of_request(cell.release_request(), copies, give_up)
-        }
-        .in_mode(&cell.info.mode)
+
+        let job = Self::of_request(cell.release_request(), copies, give_up);
+        Self { min_hold_end, had_guard: true, ..job }.in_mode(&cell.info.mode)
     }
 
     /// Creates a job for a request that may have been granted, or may yet be.
     pub(crate) fn of_request(request: ReleaseRequest, copies: Copies, give_up: Moment) -> Self {
-        let min_hold_end = Moment::START;
         Self {
             request,
-            min_hold_end,
+            min_hold_end: Moment::START,
             give_up,
             deferred: false,
             is_read: false,
@@ -114,7 +113,8 @@ impl Job {
     /// Makes later acquires of the same names wait for the first attempt.
     pub(super) fn ahead_of_acquires(self, pending: &Arc<PendingReleases>, is_backup: bool) -> Self {
         let release = Kind::Release { is_read: self.is_read, is_backup };
-        Self { precedence: Some(pending.add(self.names(), release)), is_repeat: is_backup, ..self }
+        let precedence = pending.add(self.names(), release);
+        Self { precedence: Some(precedence), is_repeat: is_backup, ..self }
     }
 
     pub(crate) const fn request(&self) -> &ReleaseRequest {
@@ -126,7 +126,11 @@ impl Job {
     }
 
     pub(super) fn unconfirmed(&self) -> Option<Unconfirmed> {
-        (!self.confirmed).then(|| Unconfirmed {
+        if self.confirmed {
+            return None;
+        }
+
+        Some(Unconfirmed {
             token: self.request.token,
             names: self.request.names.clone(),
             last_error: self.last_error.clone(),
@@ -164,9 +168,12 @@ impl Job {
             // The work outlasted the lease, which has now expired.
             return None;
         }
+
         let now = context.clock.now();
         let by = context.timeouts_at(now).repeatable(Moment::NEVER);
-        let (request, min_hold_end) = (&self.request, self.min_hold_end);
+        let request = &self.request;
+        let min_hold_end = self.min_hold_end;
+
         // Unlimited repeats would keep a slow store so busy that each of them timed out too.
         let result = if self.is_repeat {
             match WindowSlot::acquire(context, self.names(), Traffic::Repeat, || by).await {
@@ -174,12 +181,16 @@ impl Job {
                 // The jobs of other servers get their turn first.
                 Err(_) => {
                     self.precedence = None;
-                    return (by < self.give_up).then_some((by, self));
+                    if by >= self.give_up {
+                        return None;
+                    }
+                    return Some((by, self));
                 }
             }
         } else {
             send_release(context, request, min_hold_end, now, by).await
         };
+
         self.after(context, result)
     }
 
@@ -195,18 +206,21 @@ impl Job {
     }
 
     fn after(mut self, context: &Context, result: StoreResult<Released>) -> Option<(Moment, Self)> {
-        (self.precedence, self.is_repeat) = (None, true);
+        self.precedence = None;
+        self.is_repeat = true;
+
         let was_held = result.as_ref().is_ok_and(|reply| reply.answer == Released::Held);
         if was_held && !self.had_guard && !self.confirmed {
             context.caller_timeouts.wasted(self.names(), context.clock.now());
         }
+
         let mut until_refused = Duration::MAX;
         match result {
             Ok(reply) if self.is_final(&reply) => return None,
             Ok(reply) => {
                 self.confirmed = true;
-                if let (Copies::Some { deadline: Some(deadline), .. }, Some(at)) =
-                    (self.copies, reply.at)
+                if let Copies::Some { deadline: Some(deadline), .. } = self.copies
+                    && let Some(at) = reply.at
                 {
                     until_refused = deadline.saturating_since(at);
                 }
@@ -225,17 +239,27 @@ impl Job {
                 self.last_error = Some(Error::unreleased(error));
             }
         }
+
+        self.back_off(context, until_refused)
+    }
+
+    /// Returns the retry time and the job, unless the lease has expired. The store refuses late
+    /// copies of the acquire after `until_refused`.
+    fn back_off(mut self, context: &Context, until_refused: Duration) -> Option<(Moment, Self)> {
         let now = context.clock.now();
         if now >= self.give_up {
             return None;
         }
-        let pause =
-            (self.pause - jitter(self.pause / 4)).min(until_refused.saturating_add(FIRST_PAUSE));
+
+        let jittered = self.pause - jitter(self.pause / 4);
+        let pause = jittered.min(until_refused.saturating_add(FIRST_PAUSE));
         let again = now.saturating_add(pause).min(self.give_up);
+
         // A late copy is rare, so a confirmed release is repeated only a few times.
-        self.pause = match self.confirmed {
-            true => self.pause.saturating_mul(4),
-            false => self.pause.saturating_mul(2).min(LONGEST_PAUSE),
+        self.pause = if self.confirmed {
+            self.pause.saturating_mul(4)
+        } else {
+            self.pause.saturating_mul(2).min(LONGEST_PAUSE)
         };
         Some((again, self))
     }

@@ -62,13 +62,16 @@ impl Jobs {
     pub(super) fn defer(&mut self, lease: usize, mut job: Job) {
         self.pushed += 1;
         job.deferred = true;
-        self.deferred.insert(lease, (job.give_up, self.pushed));
-        self.waiting.insert((job.give_up, self.pushed), job);
+
+        let key = (job.give_up, self.pushed);
+        self.deferred.insert(lease, key);
+        self.waiting.insert(key, job);
     }
 
     /// Takes the deferred job of `lease` for [`Jobs::push`], unless it has been discarded.
     pub(super) fn resume(&mut self, lease: usize) -> Option<Job> {
-        let mut job = self.waiting.remove(&self.deferred.remove(&lease)?)?;
+        let key = self.deferred.remove(&lease)?;
+        let mut job = self.waiting.remove(&key)?;
         job.deferred = false;
         Some(job)
     }
@@ -76,6 +79,7 @@ impl Jobs {
     /// Starts due jobs, oldest first, while slots are free. [`Jobs::ended`] frees a slot.
     pub(super) fn start(&mut self, now: Moment) -> Vec<(u64, Job)> {
         self.last_tick = now;
+
         let mut started = Vec::new();
         while self.running.len() < Self::RUNNING_MAX
             && let Some(first) = self.waiting.first_entry()
@@ -91,9 +95,13 @@ impl Jobs {
     /// Frees a slot and queues the job's retry. Returns `true` if a job may be waiting for the slot.
     pub(super) fn ended(&mut self, id: u64, again: Option<(Moment, Job)>) -> bool {
         let is_awaited = self.running.len() >= Self::RUNNING_MAX && !self.waiting.is_empty();
+
         let was_unconfirmed = self.running.remove(&id).flatten().is_some();
         let is_pending = again.as_ref().is_some_and(|(_, job)| job.is_pending());
-        self.confirmed += u64::from(was_unconfirmed && !is_pending);
+        if was_unconfirmed && !is_pending {
+            self.confirmed += 1;
+        }
+
         if let Some((due, job)) = again {
             self.waiting.insert((due, id), job);
         }

@@ -53,8 +53,9 @@ impl Leases {
 
     fn plan(&mut self, slot: u32, timing: &Timing, now: Moment) -> Moment {
         let timer = self.slab.plan(slot, timing);
-        let class = class_of(timing.term);
-        self.classes.entry(class).or_default().wait(class, timing.due, timing.end, now, timer)
+        let id = class_of(timing.term);
+        let class = self.classes.entry(id).or_default();
+        class.wait(id, timing.due, timing.end, now, timer)
     }
 
     /// Returns the batches that are due and may start.
@@ -63,6 +64,7 @@ impl Leases {
             self.reset_timers();
         }
         self.plan_fresh(schedule, now);
+
         let mut all = Vec::new();
         let slab = &mut self.slab;
         for (&id, class) in &mut self.classes {
@@ -71,6 +73,7 @@ impl Leases {
             if !ended.is_empty() {
                 all.push(Due { leases: ended, batch_class: None });
             }
+
             while let Some(leases) = class.start(id, slab, now, chance) {
                 all.push(Due { leases, batch_class: Some(id) });
             }
@@ -103,7 +106,9 @@ impl Leases {
 
     /// Invalidates all timers, so that the next tick reschedules every lease.
     pub(super) fn reset_timers(&mut self) {
-        self.classes.values_mut().for_each(Class::clear);
+        for class in self.classes.values_mut() {
+            class.clear();
+        }
         self.slab.reset_timers();
     }
 

@@ -34,13 +34,16 @@ mod work;
 use std::{
     fmt,
     sync::{
-        Arc, OnceLock, PoisonError, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use fencelock_core::{Moment, Released};
-use fencelock_store::{Reply, rt};
+use fencelock_store::{
+    Reply,
+    rt::{self, IgnorePoison},
+};
 
 pub(crate) use self::{job::Job, outstanding::Outstanding};
 use self::{
@@ -103,7 +106,9 @@ impl State {
     /// Moves the next tick to an earlier time. The caller must wake the thread.
     fn tick_at(&mut self, due: Moment) {
         self.next = due;
-        self.task.iter().for_each(paused::Task::wake);
+        if let Some(task) = &self.task {
+            task.wake();
+        }
     }
 }
 
@@ -131,7 +136,7 @@ impl Keeper {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().ignore_poison()
     }
 
     /// Starts the thread if needed. Call this before any request that may need clean-up.
@@ -146,11 +151,13 @@ impl Keeper {
         let Some(context) = self.context.get().and_then(Weak::upgrade) else {
             return Err(Error::new(ErrorKind::Closed, "the client was dropped"));
         };
+
         let run = move || -> thread::Run { Box::pin(thread::run(context)) };
         spawn_thread("fencelock-keeper", run).map_err(|error| {
             let what = format!("failed to start the lease renewal thread: {error}");
             Error::new(ErrorKind::Internal, what)
         })?;
+
         state.running = true;
         state.tick_at(Moment::START);
         Ok(())
@@ -167,10 +174,10 @@ impl Keeper {
 
     /// Reschedules a lease that may now be due earlier.
     pub(crate) fn reschedule(&self, cell: &LeaseCell) {
-        let Some(schedule) = self.context.get().and_then(Weak::upgrade).map(|it| it.schedule())
-        else {
-            return;
-        };
+        let Some(context) = self.context.get().and_then(Weak::upgrade) else { return };
+        let schedule = context.schedule();
+        drop(context);
+
         let mut state = self.state();
         let due = state.leases.reschedule(cell, schedule);
         self.wake_by(state, due);
@@ -193,14 +200,13 @@ impl Keeper {
 
     /// Wakes the thread if its next tick is later than `due`.
     fn wake_by(&self, mut state: MutexGuard<'_, State>, due: Moment) {
-        let earlier = due < state.next;
-        if earlier {
-            state.tick_at(due);
+        if due >= state.next {
+            return;
         }
+
+        state.tick_at(due);
         drop(state);
-        if earlier {
-            self.wake.notify_one();
-        }
+        self.wake.notify_one();
     }
 
     /// Stops tracking a lease. A renewal that was already sent may still take effect.
@@ -212,6 +218,7 @@ impl Keeper {
         let last = state.clients_gone && state.leases.is_empty();
         let is_awaited = state.is_draining && state.leases.is_empty();
         drop(state);
+
         drop(kept);
         if last {
             self.wake.notify_one();
@@ -223,7 +230,8 @@ impl Keeper {
 
     /// Queues a background release.
     pub(crate) fn push(&self, job: Job) {
-        self.queue(job.ahead_of_acquires(&self.pending_releases, false), Moment::START, Jobs::push);
+        let job = job.ahead_of_acquires(&self.pending_releases, false);
+        self.queue(job, Moment::START, Jobs::push);
     }
 
     /// Queues a release that the caller also sends itself. The keeper sends it at `due`, unless
@@ -236,7 +244,9 @@ impl Keeper {
     /// Counts the caller's own release as the first attempt of its backup.
     pub(crate) fn answered(&self, context: &Context, backup: JobKey, reply: Reply<Released>) {
         let Some(job) = self.state().jobs.start_one(backup) else { return };
-        self.tried(backup.1, job.after_own(context, reply));
+        let (_, id) = backup;
+        let again = job.after_own(context, reply);
+        self.tried(id, again);
     }
 
     /// Queues the release of a lost lease. If scoped work is running, the release waits for
@@ -244,22 +254,26 @@ impl Keeper {
     pub(crate) fn release_lost(&self, cell: &Arc<LeaseCell>) {
         // Decide under the lock, so that `end_work` finds the job.
         self.queue(Job::of_lease(cell), Moment::START, |jobs, job| {
-            match cell.work.defers_release() {
-                true => jobs.defer(Arc::as_ptr(cell).addr(), job),
-                false => jobs.push(job.ahead_of_acquires(&self.pending_releases, false)),
+            if cell.work.defers_release() {
+                jobs.defer(Arc::as_ptr(cell).addr(), job);
+            } else {
+                jobs.push(job.ahead_of_acquires(&self.pending_releases, false));
             }
         });
     }
 
     /// Records that no scoped work is running under a lease, and starts its deferred release.
     pub(crate) fn end_work(&self, cell: &Arc<LeaseCell>) {
-        if cell.work.end() {
-            let mut state = self.state();
-            if let Some(job) = state.jobs.resume(Arc::as_ptr(cell).addr()) {
-                state.jobs.push(job.ahead_of_acquires(&self.pending_releases, false));
-            }
-            self.wake_by(state, Moment::START);
+        let is_release_due = cell.work.end();
+        if !is_release_due {
+            return;
         }
+
+        let mut state = self.state();
+        if let Some(job) = state.jobs.resume(Arc::as_ptr(cell).addr()) {
+            state.jobs.push(job.ahead_of_acquires(&self.pending_releases, false));
+        }
+        self.wake_by(state, Moment::START);
     }
 
     fn queue<T>(&self, job: Job, due: Moment, add: impl FnOnce(&mut Jobs, Job) -> T) -> Option<T> {
@@ -269,6 +283,7 @@ impl Keeper {
             tracing::warn!(lock = %job.names(), %error, "failed to release a lock; it will expire with its ttl");
             return None;
         }
+
         let added = add(&mut state.jobs, job);
         self.wake_by(state, due);
         Some(added)
@@ -280,26 +295,34 @@ impl Keeper {
 
     /// Collects the work that is due. Returns `None` if it is the other runner's turn.
     fn tick(&self, context: &Context, runner: Runner) -> Option<Tick> {
-        let (now, chance) = (context.clock.now(), rt::chance());
+        let now = context.clock.now();
+        let chance = rt::chance();
         let mut state = self.state();
+
         // Check under the lock, so that the thread never takes work that was added after a pause.
         let is_paused = context.tokio_clock().is_some_and(rt::TokioClock::is_paused);
-        if is_paused != (runner == Runner::Task) {
+        let active_runner = if is_paused { Runner::Task } else { Runner::Thread };
+        if runner != active_runner {
             return None;
         }
+
         let work = Work {
             jobs: state.jobs.start(now),
             due: state.leases.take(context.schedule(), now, chance),
             checks_stalls: state.stall_check.take_if(|due| *due <= now).is_some(),
         };
+
         let stall_check = state.stall_check.unwrap_or(Moment::NEVER);
         let next = state.jobs.next().min(state.leases.next()).min(stall_check);
         let over = runner == Runner::Thread && state.stop_if_idle();
         state.next = next;
+
         let close_store = state.closes_store && !state.jobs.any_untried();
         if close_store {
-            (state.closes_store, state.awaited_by_close) = (false, u64::MAX);
+            state.closes_store = false;
+            state.awaited_by_close = u64::MAX;
         }
+
         Some(Tick { work, next, close_store, over })
     }
 
@@ -308,10 +331,15 @@ impl Keeper {
         let mut state = self.state();
         let mut due = Moment::NEVER;
         for (timer, timing) in timings {
-            due = due.min(state.leases.settle(*timer, timing, now));
+            let lease_due = state.leases.settle(*timer, timing, now);
+            due = due.min(lease_due);
         }
-        if batch_class.is_some_and(|batch_class| state.leases.finished(batch_class)) {
-            due = Moment::START;
+
+        if let Some(batch_class) = batch_class {
+            let others_are_ready = state.leases.finished(batch_class);
+            if others_are_ready {
+                due = Moment::START;
+            }
         }
         self.wake_by(state, due);
     }
@@ -319,11 +347,14 @@ impl Keeper {
     /// Records the end of a release attempt, and queues its retry if there is one.
     fn tried(&self, id: u64, again: Option<(Moment, Job)>) {
         let mut state = self.state();
-        let due = again.as_ref().map_or(Moment::NEVER, |(due, _)| *due);
+        let retry_due = again.as_ref().map_or(Moment::NEVER, |(due, _)| *due);
         let was_full = state.jobs.ended(id, again);
+
         let drained = state.jobs.is_empty();
         let may_end = (drained && state.clients_gone) || state.closes_store;
-        self.wake_by(state, if was_full || may_end { Moment::START } else { due });
+        let due = if was_full || may_end { Moment::START } else { retry_due };
+        self.wake_by(state, due);
+
         if drained {
             self.drained.notify_all();
             self.drained_async.notify_waiters();

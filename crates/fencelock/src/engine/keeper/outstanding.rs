@@ -24,10 +24,15 @@ impl Requests {
     /// Queues the clean-up of the entries that await no reply, or of all if `is_last_chance`.
     /// Returns `true` if none is left.
     pub(super) fn hand_over(&mut self, jobs: &mut Jobs, is_last_chance: bool) -> bool {
-        for (_, entry) in self.entries.iter_mut().filter(|(_, it)| is_last_chance || !it.is_awaited)
-        {
-            entry.clean_up.take().into_iter().for_each(|job| jobs.push(job));
+        for (_, entry) in &mut self.entries {
+            if entry.is_awaited && !is_last_chance {
+                continue;
+            }
+            if let Some(job) = entry.clean_up.take() {
+                jobs.push(job);
+            }
         }
+
         self.entries.iter().all(|(_, entry)| entry.clean_up.is_none())
     }
 }
@@ -69,7 +74,9 @@ impl Outstanding {
 
     /// Cancels the clean-up. Returns `false` if `close` has already queued it.
     pub(crate) fn keep(self) -> bool {
-        self.context.keeper.state().requests.entries[self.key].clean_up.take().is_some()
+        let mut state = self.context.keeper.state();
+        let clean_up = state.requests.entries[self.key].clean_up.take();
+        clean_up.is_some()
     }
 
     fn notify_close(&self) {

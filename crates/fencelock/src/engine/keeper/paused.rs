@@ -43,16 +43,21 @@ impl Task {
 impl Keeper {
     /// Spawns the task on the runtime that `clock` follows, unless it is already there.
     pub(crate) fn ensure_task(&self, clock: &TokioClock) {
-        let (Some(runtime), Some(context)) = (clock.runtime_id(), self.context.get()) else {
-            return;
-        };
+        let Some(runtime) = clock.runtime_id() else { return };
+        let Some(context) = self.context.get() else { return };
+
         let mut state = self.state();
-        if state.task.as_ref().is_none_or(|task| task.runtime != runtime || task.wake.is_closed()) {
-            let (wake, woken) = watch::channel(());
-            state.task = Some(Task { runtime, wake });
-            drop(state);
-            clock.spawn(run(Weak::clone(context), woken));
+        if let Some(task) = &state.task
+            && task.runtime == runtime
+            && !task.wake.is_closed()
+        {
+            return;
         }
+
+        let (wake, woken) = watch::channel(());
+        state.task = Some(Task { runtime, wake });
+        drop(state);
+        clock.spawn(run(Weak::clone(context), woken));
     }
 
     /// Returns when the thread next has work.
@@ -66,13 +71,21 @@ impl Keeper {
 async fn run(weak: Weak<Context>, mut woken: watch::Receiver<()>) {
     while let Some(context) = weak.upgrade() {
         let clock = context.clock.clone();
-        let next = run_due(&context)
-            .unwrap_or_else(|| context.keeper.next_tick().max(clock.now().saturating_add(RECHECK)));
+        let next = match run_due(&context) {
+            Some(next) => next,
+            None => {
+                let next_tick = context.keeper.next_tick();
+                let recheck = clock.now().saturating_add(RECHECK);
+                next_tick.max(recheck)
+            }
+        };
         drop(context);
+
         let mut timer = pin!(clock.sleep_until(next));
         let timer = poll_fn(|cx| {
             let on_timer = OnTimer { context: Weak::clone(&weak), task: cx.waker().clone() };
-            timer.as_mut().poll(&mut task::Context::from_waker(&Arc::new(on_timer).into()))
+            let waker = Waker::from(Arc::new(on_timer));
+            timer.as_mut().poll(&mut task::Context::from_waker(&waker))
         });
         if let Some(Err(_ended)) = rt::first(woken.changed(), timer).await {
             return;
@@ -104,11 +117,13 @@ pub(super) fn run_due(context: &Arc<Context>) -> Option<Moment> {
         let Tick { work, close_store, .. } = context.keeper.tick(context, Runner::Task)?;
         // The thread may still be asleep with a timer from before the pause.
         context.keeper.wake.notify_one();
+
         if close_store {
             let context = Arc::clone(context);
             start(clock, Box::pin(async move { context.store.close().await }));
         }
         work.start(context, |future| start(clock, future));
+
         let next = context.keeper.next_tick();
         if next > context.clock.now() {
             return Some(next);
@@ -121,7 +136,8 @@ pub(super) fn run_due(context: &Arc<Context>) -> Option<Moment> {
 fn start(clock: &TokioClock, mut future: BoxFuture<'static, ()>) {
     let poll = || future.as_mut().poll(&mut task::Context::from_waker(Waker::noop()));
     // As in a task, a panic affects only this future.
-    if panic::catch_unwind(AssertUnwindSafe(poll)).is_ok_and(|poll| poll.is_pending()) {
+    let polled = panic::catch_unwind(AssertUnwindSafe(poll));
+    if polled.is_ok_and(|poll| poll.is_pending()) {
         clock.spawn(future);
     }
 }

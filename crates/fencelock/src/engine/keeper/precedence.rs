@@ -6,13 +6,13 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use fencelock_core::{LockName, Names};
-use fencelock_store::rt;
+use fencelock_store::rt::{self, IgnorePoison};
 
 /// Set once a request has been attempted.
 type Attempted = Arc<rt::sync::SetOnce<()>>;
@@ -47,13 +47,17 @@ pub(super) struct Precedence {
 
 impl PendingReleases {
     fn latest(&self) -> MutexGuard<'_, HashMap<Key, Attempted>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock().ignore_poison()
     }
 
     pub(super) fn add(self: &Arc<Self>, names: &Names, kind: Kind) -> Precedence {
-        let (attempted, mut latest) = (Attempted::default(), self.latest());
-        latest.extend(names.iter().map(|name| ((name.clone(), kind), Arc::clone(&attempted))));
+        let attempted = Attempted::default();
+        let mut latest = self.latest();
+        for name in names {
+            latest.insert((name.clone(), kind), Arc::clone(&attempted));
+        }
         self.is_any.store(true, Ordering::Release);
+
         Precedence {
             all: Arc::clone(self),
             names: names.clone(),
@@ -74,25 +78,43 @@ impl PendingReleases {
         if !self.is_any.load(Ordering::Acquire) {
             return None;
         }
-        let own = is_ordered().then_some(Kind::Acquire);
-        let releases = [(false, false), (false, true), (true, false), (true, true)].into_iter();
-        let releases = releases.filter(|(of_read, _)| !(*of_read && is_read));
-        let kinds = releases.map(|(is_read, is_backup)| Kind::Release { is_read, is_backup });
-        let keys =
-            kinds.chain(own).flat_map(|kind| names.iter().map(move |name| (name.clone(), kind)));
-        let latest = self.latest();
-        let ahead: Vec<_> = keys.filter_map(|key| latest.get(&key).cloned()).collect();
-        drop(latest);
+
+        let is_ordered = is_ordered();
+        let ahead = self.ahead_of(names, is_read, is_ordered);
         if ahead.is_empty() {
             return None;
         }
-        let own = own.map(|kind| self.add(names, kind));
+
+        let own = if is_ordered { Some(self.add(names, Kind::Acquire)) } else { None };
         Some(async move {
             for request in ahead {
                 request.wait().await;
             }
             drop(own);
         })
+    }
+
+    fn ahead_of(&self, names: &Names, is_read: bool, is_ordered: bool) -> Vec<Attempted> {
+        let latest = self.latest();
+        let mut ahead = Vec::new();
+        let mut follow = |kind| {
+            for name in names {
+                if let Some(attempted) = latest.get(&(name.clone(), kind)) {
+                    ahead.push(Arc::clone(attempted));
+                }
+            }
+        };
+
+        follow(Kind::Release { is_read: false, is_backup: false });
+        follow(Kind::Release { is_read: false, is_backup: true });
+        if !is_read {
+            follow(Kind::Release { is_read: true, is_backup: false });
+            follow(Kind::Release { is_read: true, is_backup: true });
+        }
+        if is_ordered {
+            follow(Kind::Acquire);
+        }
+        ahead
     }
 }
 
@@ -102,14 +124,17 @@ impl Drop for Precedence {
         if self.process != rt::process_id() {
             return;
         }
+
         let mut latest = self.all.latest();
-        for key in self.names.iter().map(|name| (name.clone(), self.kind)) {
+        for name in &self.names {
+            let key = (name.clone(), self.kind);
             if latest.get(&key).is_some_and(|last| Arc::ptr_eq(last, &self.attempted)) {
                 latest.remove(&key);
             }
         }
         self.all.is_any.store(!latest.is_empty(), Ordering::Release);
         drop(latest);
+
         let _first = self.attempted.set(());
     }
 }

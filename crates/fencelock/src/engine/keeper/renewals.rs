@@ -31,13 +31,16 @@ struct Completion {
 impl Batch {
     /// Ends expired leases and builds a batch of those that need renewal, if any.
     pub(super) fn new(context: &Arc<Context>, due: Due) -> Option<Self> {
-        let (schedule, now) = (context.schedule(), context.clock.now());
+        let schedule = context.schedule();
+        let now = context.clock.now();
         let timings = Vec::new();
         let mut completion =
             Completion { context: Arc::clone(context), batch_class: due.batch_class, timings };
+
         let mut leases = due.leases;
         let mut requests = Vec::with_capacity(leases.len());
-        let (expected, mut patience) = (context.timeouts().expected_reply(), None);
+        let expected = context.timeouts().expected_reply();
+        let mut patience = None;
         leases.retain(|kept| {
             match kept.cell.step(schedule, expected, now) {
                 Step::Renew(request, own) => {
@@ -53,33 +56,33 @@ impl Batch {
             }
             false
         });
+
         Some(Self { leases, requests, patience: patience?, completion })
     }
 
     pub(super) async fn run(mut self) {
         let context = Arc::clone(&self.completion.context);
-        let (schedule, sent) = (context.schedule(), context.clock.now());
+        let schedule = context.schedule();
+        let sent = context.clock.now();
         context.keeper.count_renewals(self.requests.len());
+
         let Patience { overdue, by } = self.patience;
         let call = context.call_at(sent, context.store.renew(&self.requests, by));
         rt::pin!(call);
+
         let overdue = if overdue < by { overdue } else { Moment::NEVER };
         let prompt = context.clock.timeout_at(overdue, call.as_mut()).await;
         let is_prompt = prompt.is_some();
         let response = match prompt {
             Some(response) => response,
             None => {
-                let waited = rounded(overdue.saturating_since(sent));
-                let error = StoreError::unknown(format!("no reply to the renewal within {waited}"));
-                let error = Error::from_store(error);
-                for kept in &self.leases {
-                    kept.cell.renewal_failed(error.clone(), sent, overdue);
-                }
+                self.report_overdue(sent, overdue);
                 // Let other batches and this one's retries start meanwhile.
                 context.keeper.finished(self.completion.batch_class.take(), &[], overdue);
                 call.await
             }
         };
+
         let (answers, failure) = match response.result {
             Ok(reply) => (reply.answer, None),
             Err(error) => {
@@ -87,6 +90,7 @@ impl Batch {
                 (Vec::new(), Some(Error::from_store(error)))
             }
         };
+
         // A missing result leaves that lease unchanged.
         let answers = answers.into_iter().chain(std::iter::repeat(Renewed::Unknown));
         for ((kept, request), answer) in self.leases.iter().zip(&self.requests).zip(answers) {
@@ -111,6 +115,17 @@ impl Batch {
                     cell.renewal_failed(error, sent, context.clock.now());
                 }
             }
+        }
+    }
+
+    /// Records a failed renewal for each lease, although the reply may still come.
+    fn report_overdue(&self, sent: Moment, overdue: Moment) {
+        let waited = rounded(overdue.saturating_since(sent));
+        let error = StoreError::unknown(format!("no reply to the renewal within {waited}"));
+        let error = Error::from_store(error);
+
+        for kept in &self.leases {
+            kept.cell.renewal_failed(error.clone(), sent, overdue);
         }
     }
 }

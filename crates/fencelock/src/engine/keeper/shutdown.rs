@@ -1,13 +1,9 @@
 //! Ends the keeper's work when its client is closed or dropped.
 
-use std::{
-    collections::HashSet,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use fencelock_core::{LeaseState, LossReason, Moment};
-use fencelock_store::rt;
+use fencelock_store::rt::{self, IgnorePoison};
 
 use super::{Job, Keeper, job::Unconfirmed, paused};
 use crate::{engine::context::Context, types::Error};
@@ -16,20 +12,23 @@ impl Keeper {
     /// Waits up to `limit` for pending releases, and lets the thread exit after the last guard.
     pub(crate) fn clients_gone(&self, context: &Arc<Context>, limit: Duration) {
         // While the clock is paused, no retry can become due.
-        let limit = if paused::run_due(context).is_some() { Duration::ZERO } else { limit };
+        let is_paused = paused::run_due(context).is_some();
+        let limit = if is_paused { Duration::ZERO } else { limit };
         let end = rt::monotonic_now().saturating_add(limit);
+
         let mut state = self.state();
         state.clients_gone = true;
         if state.running {
             self.wake.notify_one();
         }
+
         while !state.jobs.is_empty() {
             let left = end.saturating_since(rt::monotonic_now());
             if left.is_zero() {
                 break;
             }
             let waited = self.drained.wait_timeout(state, left);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state = waited.ignore_poison().0;
         }
     }
 
@@ -38,9 +37,10 @@ impl Keeper {
         let mut guard = self.state();
         let state = &mut *guard;
         state.is_draining = true;
-        let is_done = state.requests.hand_over(&mut state.jobs, false)
-            && state.leases.is_empty()
-            && state.jobs.is_empty();
+
+        let has_no_requests = state.requests.hand_over(&mut state.jobs, false);
+        let is_done = has_no_requests && state.leases.is_empty() && state.jobs.is_empty();
+
         let due = state.jobs.next();
         self.wake_by(guard, due);
         is_done
@@ -59,6 +59,7 @@ impl Keeper {
                 notified.await;
             }
         };
+
         context.clock.timeout(limit, drained).await.is_some()
     }
 
@@ -69,6 +70,7 @@ impl Keeper {
     pub(crate) async fn close(&self, context: &Context, limit: Duration) -> Vec<Error> {
         self.end_leases(context);
         let is_drained = self.drain(context, limit).await;
+
         let (mut unconfirmed, is_store_needed) = self.stop_waiting();
         if !is_store_needed {
             context.store.close().await;
@@ -77,6 +79,7 @@ impl Keeper {
             // Every lock is free, although a guard may since have begun to release its lock again.
             return Vec::new();
         }
+
         let mut tokens = HashSet::new();
         unconfirmed.retain(|job| tokens.insert(job.token));
         unconfirmed.into_iter().map(|job| job.error(&context.display)).collect()
@@ -90,6 +93,7 @@ impl Keeper {
                 context.lose(&cell, LossReason::Expired);
             }
         }
+
         // Record this first, because a caller that cancels `close` has chosen its own time limit.
         let mut state = self.state();
         state.awaited_by_close = state.jobs.last_id();
@@ -104,8 +108,13 @@ impl Keeper {
         let mut guard = self.state();
         let state = &mut *guard;
         state.requests.hand_over(&mut state.jobs, true);
-        let (mut unconfirmed, is_needed) = (state.jobs.unconfirmed(), state.jobs.any_untried());
-        unconfirmed.extend(state.leases.cells().filter_map(|it| Job::of_lease(it).unconfirmed()));
+
+        let mut unconfirmed = state.jobs.unconfirmed();
+        let is_needed = state.jobs.any_untried();
+        for cell in state.leases.cells() {
+            unconfirmed.extend(Job::of_lease(cell).unconfirmed());
+        }
+
         state.closes_store = is_needed;
         state.awaited_by_close = if is_needed { 0 } else { u64::MAX };
         self.wake_by(guard, Moment::START);

@@ -53,6 +53,7 @@ impl Slab {
                 index(self.slots.len() - 1)
             }
         };
+
         let slot = &mut self.slots[index as usize];
         debug_assert!(slot.cell.is_none(), "a free slot is empty");
         slot.cell = Some(Arc::clone(cell));
@@ -60,6 +61,7 @@ impl Slab {
             slot.fresh = true;
             self.fresh.push(index);
         }
+
         cell.slot.store(index as usize + 1, Ordering::Release);
     }
 
@@ -67,6 +69,7 @@ impl Slab {
     pub(super) fn remove(&mut self, cell: &LeaseCell) -> Option<Arc<LeaseCell>> {
         let index = cell.slot.swap(0, Ordering::AcqRel).checked_sub(1)?;
         let index = self::index(index);
+
         let kept = self.slots.get_mut(index as usize)?.cell.take();
         if kept.is_some() {
             self.free.push(index);
@@ -99,14 +102,17 @@ impl Slab {
     /// Returns the slot's lease if it has no timer.
     pub(super) fn untimed(&self, index: u32) -> Option<&Arc<LeaseCell>> {
         let slot = &self.slots[index as usize];
-        slot.cell.as_ref().filter(|_| !slot.timed)
+        if slot.timed { None } else { slot.cell.as_ref() }
     }
 
     /// Creates a timer for a slot and invalidates the previous one.
     pub(super) fn plan(&mut self, index: u32, timing: &Timing) -> Timer {
         self.restamp(index);
+
         let slot = &mut self.slots[index as usize];
-        (slot.end, slot.term, slot.keys) = (timing.end, timing.term, timing.keys);
+        slot.end = timing.end;
+        slot.term = timing.term;
+        slot.keys = timing.keys;
         slot.timed = true;
         Timer { slot: index, stamp: slot.stamp }
     }
@@ -122,13 +128,16 @@ impl Slab {
     fn restamp(&mut self, index: u32) {
         let slot = &mut self.slots[index as usize];
         slot.stamp = slot.stamp.wrapping_add(1);
-        self.stale += usize::from(std::mem::take(&mut slot.timed));
+        if slot.timed {
+            slot.timed = false;
+            self.stale += 1;
+        }
     }
 
     /// Returns the timer's slot, or `None` if the timer is stale.
     pub(super) fn at(&self, timer: Timer) -> Option<&Slot> {
         let slot = &self.slots[timer.slot as usize];
-        (slot.stamp == timer.stamp).then_some(slot)
+        if slot.stamp == timer.stamp { Some(slot) } else { None }
     }
 
     /// Records that a stale timer was popped.

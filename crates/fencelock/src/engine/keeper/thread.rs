@@ -24,6 +24,7 @@ pub(super) type Run = Pin<Box<dyn Future<Output = ()>>>;
 /// loop restarts and reschedules every lease.
 pub(super) async fn run(context: Arc<Context>) {
     try_spawn(confirm_after_failovers(Arc::clone(&context)));
+
     loop {
         let mut event_loop = pin!(event_loop(&context));
         let ended = poll_fn(|cx| {
@@ -36,6 +37,7 @@ pub(super) async fn run(context: Arc<Context>) {
         if ended.await.is_ok() {
             return;
         }
+
         rt::sleep(PAUSE_AFTER_FAULT).await;
         context.keeper.reschedule_all();
     }
@@ -52,20 +54,26 @@ async fn event_loop(context: &Arc<Context>) {
             if context.keeper.state().stop_if_idle() {
                 return;
             }
+
             // Another client of the store may have made the clock follow a new runtime.
-            context.tokio_clock().inspect(|clock| context.keeper.ensure_task(clock));
+            if let Some(clock) = context.tokio_clock() {
+                context.keeper.ensure_task(clock);
+            }
             rt::sleep(STANDBY_INTERVAL).await;
             continue;
         };
+
         if tick.close_store {
             context.store.close().await;
         }
         if tick.over {
             return;
         }
+
         tick.work.start(context, |future| {
             try_spawn(future);
         });
+
         let woken = context.keeper.wake.notified();
         rt::first(woken, context.clock.sleep_until(tick.next)).await;
     }

@@ -44,8 +44,13 @@ impl Timers {
         if !self.open.is_empty() && self.open_due <= by {
             self.shut();
         }
-        let mut first = self.buckets.first_entry().filter(|first| *first.key() <= by)?;
+
+        let mut first = self.buckets.first_entry()?;
         let due = *first.key();
+        if due > by {
+            return None;
+        }
+
         let timer = first.get_mut().pop();
         if first.get().is_empty() {
             first.remove();

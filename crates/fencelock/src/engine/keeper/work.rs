@@ -19,10 +19,14 @@ impl Work {
         if self.checks_stalls && context.stalls.check() {
             context.keeper.schedule_stall_check(context.clock.now());
         }
+
         // Renewals go first, so that they do not queue behind releases on the connection.
-        for batch in self.due.into_iter().filter_map(|due| Batch::new(context, due)) {
-            spawn(Box::pin(batch.run()));
+        for due in self.due {
+            if let Some(batch) = Batch::new(context, due) {
+                spawn(Box::pin(batch.run()));
+            }
         }
+
         for (id, job) in self.jobs {
             spawn(Box::pin(job.run(id, Arc::clone(context))));
         }
