@@ -8,7 +8,7 @@ use std::{
     fmt,
     panic::{self, AssertUnwindSafe},
     sync::{
-        OnceLock, PoisonError,
+        OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -17,7 +17,10 @@ use std::{
 use fencelock_core::{
     Drift, FencingToken, Holder, Lease, LeaseState, LossReason, Mode, Moment, ReleaseRequest, Ttl,
 };
-use fencelock_store::{Clock, rt};
+use fencelock_store::{
+    Clock,
+    rt::{self, IgnorePoison},
+};
 
 use super::{
     grant::{Granted, LeaseInfo},
@@ -98,10 +101,12 @@ impl LeaseCell {
             None => Lease::granted(ttl, left.min(ttl.as_duration()), drift, sent),
             Some(claim) => Lease::handed_off(ttl, claim, left, drift, sent, answered),
         };
+
         let limits = HoldLimits::new(info.policy, grant.since(), answered);
         let lease = lease.limited(limits.limit);
         let granted = grant.claim.unwrap_or(left);
         let store_end = store_end(drift, granted, answered);
+
         Self {
             info,
             limits,
@@ -133,6 +138,12 @@ impl LeaseCell {
     /// Records a revocation and wakes its waiters. The lease stays valid.
     pub(crate) fn set_revoked(&self) {
         self.local.set_revoked();
+        self.wake_waiters();
+    }
+
+    fn wake_waiters(&self) {
+        // Wakers are user code. A panic in one must not stop the caller from unregistering,
+        // reporting and releasing the lease.
         let wake = AssertUnwindSafe(|| self.changed.notify_waiters());
         let _panicked = panic::catch_unwind(wake);
     }
@@ -151,14 +162,16 @@ impl LeaseCell {
     }
 
     pub(super) fn tracked(&self) -> MutexGuard<'_, Tracked> {
-        self.lease.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lease.lock().ignore_poison()
     }
 
     /// Applies `change`, publishes the result to the atomics and wakes waiters.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Tracked) -> T) -> T {
         let mut tracked = self.tracked();
-        let (state, deadline) = (tracked.lease.state(), tracked.lease.deadline());
+        let state = tracked.lease.state();
+        let deadline = tracked.lease.deadline();
         let result = change(&mut tracked);
+
         let changed = state != tracked.lease.state() || deadline != tracked.lease.deadline();
         if changed {
             debug_assert!(!state.is_final(), "a final state must not change");
@@ -168,14 +181,12 @@ impl LeaseCell {
         }
         let over = changed && tracked.lease.state().is_final();
         drop(tracked);
+
         if over && self.info.mode.kind().is_held() {
             Meter::held(|| self.local.measured(self.clock.now()));
         }
         if changed {
-            // Wakers are user code. A panic in one must not stop the caller from unregistering,
-            // reporting and releasing the lease.
-            let wake = AssertUnwindSafe(|| self.changed.notify_waiters());
-            let _panicked = panic::catch_unwind(wake);
+            self.wake_waiters();
         }
         result
     }
@@ -207,21 +218,24 @@ impl LeaseCell {
     pub(crate) fn clock_stepped(&self, by: Duration, seen: Moment) -> bool {
         let now = self.clock.now();
         self.change(|tracked| {
-            let before = tracked.stepped;
-            if before.is_some_and(|(_, known)| known >= seen) {
-                return false;
-            }
-            let all = before.map_or(by, |(earlier, _)| by.saturating_add(earlier));
-            tracked.stepped = Some((all, seen));
+            let total = match tracked.stepped {
+                Some((_, known)) if known >= seen => return false,
+                Some((earlier, _)) => by.saturating_add(earlier),
+                None => by,
+            };
+            tracked.stepped = Some((total, seen));
+
             let lease = &mut tracked.lease;
             if lease.state().is_final() || lease.last_success() >= seen {
                 return false;
             }
+
             let left = lease.deadline().saturating_since(now).saturating_sub(by);
             let Ok(rest) = Ttl::new(left) else { return left < Ttl::MIN.as_duration() };
             if self.drift.validity(rest.as_duration()).is_zero() {
                 return true;
             }
+
             let ttl = lease.ttl();
             lease.handle_shortening(rest, now);
             lease.set_ttl(ttl);
@@ -232,7 +246,9 @@ impl LeaseCell {
     pub(crate) fn ticket(&self, ttl: Ttl) -> Ticket {
         let info = &self.info;
         let mut ticket = Ticket::new(info.names.clone(), info.token, ttl, self.fencing_token());
-        ticket.value = info.value.clone().filter(|_| info.chosen_token.is_some());
+        if info.chosen_token.is_some() {
+            ticket.value.clone_from(&info.value);
+        }
         ticket
     }
 

@@ -14,12 +14,10 @@
 //! turn's usage. A client that never had to wait learns of other waiters only when it renews, so
 //! its turn can last until then.
 
-use std::{
-    sync::{PoisonError, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use fencelock_core::{AcquireRequest, FencingToken, Moment, Ttl};
+use fencelock_store::rt::IgnorePoison;
 
 use super::grant::Granted;
 use crate::{
@@ -70,9 +68,12 @@ impl LocalPass {
     pub(crate) fn new(grant: &Granted) -> Self {
         let tenure =
             Tenure { fencing_token: grant.fencing_token, since: grant.since(), generation: 0 };
-        let bounds = grant.fencing_token.zip(grant.last_fence);
-        let range = bounds.map_or(0, |(own, last)| last.as_u64().saturating_sub(own.as_u64()));
+        let range = match (grant.fencing_token, grant.last_fence) {
+            (Some(own), Some(last)) => last.as_u64().saturating_sub(own.as_u64()),
+            _ => 0,
+        };
         let range = u32::try_from(range).unwrap_or(LARGEST_RANGE);
+
         let state = State {
             tenure,
             last_fence: grant.last_fence,
@@ -81,6 +82,7 @@ impl LocalPass {
             next_range: Some(range.saturating_mul(2).clamp(FIRST_RANGE, LARGEST_RANGE)),
             range,
         };
+
         Self {
             generation: AtomicU64::new(0),
             contended: AtomicBool::new(grant.contended),
@@ -92,7 +94,7 @@ impl LocalPass {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().ignore_poison()
     }
 
     pub(crate) fn tenure(&self) -> Tenure {
@@ -132,22 +134,28 @@ impl LocalPass {
 
     /// Starts the next tenure if the limits allow it.
     pub(crate) fn pass(&self, now: Moment, ttl: Ttl) -> Option<Tenure> {
-        let ended = [&self.private, &self.revoked].into_iter().any(|b| b.load(Ordering::Acquire));
+        let ended = self.private.load(Ordering::Acquire) || self.is_revoked();
         let mut state = self.state();
+
         let turn = now.saturating_since(state.turn_began);
         let within = if self.is_contended() {
             state.passes < MOST_PASSES && turn < LONGEST_TURN.min(ttl.as_duration() / 2)
         } else {
             turn < ttl.as_duration() / 2
         };
-        let next = state.tenure.fencing_token.and_then(FencingToken::next);
-        let next = next.filter(|next| state.last_fence.is_some_and(|last| *next <= last));
-        if ended || !within || next.is_none() {
+        if ended || !within {
             return None;
         }
+
+        let next = state.tenure.fencing_token?.next()?;
+        let last = state.last_fence?;
+        if next > last {
+            return None;
+        }
+
         state.passes += 1;
         let generation = state.tenure.generation + 1;
-        state.tenure = Tenure { fencing_token: next, since: now, generation };
+        state.tenure = Tenure { fencing_token: Some(next), since: now, generation };
         self.generation.store(generation, Ordering::Release);
         Some(state.tenure)
     }
@@ -177,10 +185,12 @@ impl LocalPass {
     /// Records the result of a reservation, successful or not.
     pub(crate) fn range_reserved(&self, requested: u32, last: Option<FencingToken>) {
         let mut state = self.state();
-        let grown = last > state.last_fence;
-        state.last_fence = state.last_fence.max(last);
-        state.range = if grown { requested } else { state.range };
-        let next = if grown { requested.saturating_mul(2).min(LARGEST_RANGE) } else { requested };
-        state.next_range = Some(next);
+        if last > state.last_fence {
+            state.last_fence = last;
+            state.range = requested;
+            state.next_range = Some(requested.saturating_mul(2).min(LARGEST_RANGE));
+        } else {
+            state.next_range = Some(requested);
+        }
     }
 }

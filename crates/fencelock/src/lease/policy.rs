@@ -51,6 +51,7 @@ impl HoldLimits {
             Duration::ZERO => Moment::START,
             min_hold => answered.saturating_add(min_hold),
         };
+
         Self {
             min_hold_end,
             limit: policy.max_hold.map_or(Moment::NEVER, |most| since.saturating_add(most)),
@@ -83,6 +84,7 @@ impl HoldLimits {
     /// Whether a renewal that is due at `now` must not be sent.
     pub(crate) fn check_stalled(&self, now: Moment) -> bool {
         let Some(within) = self.progress_within else { return false };
+
         self.stalled.store(true, Ordering::SeqCst);
         let reported = Moment::from_nanos(self.reported.load(Ordering::SeqCst));
         let stalled = now >= reported.saturating_add(within);
@@ -121,8 +123,12 @@ pub(crate) fn cut(ttl: Ttl, drift: Drift, most: Duration) -> Ttl {
         }
         long_enough = long_enough.saturating_add(short_by);
     }
+
     // A value above the TTL range caps nothing, and one below it becomes the minimum.
-    Ttl::new(long_enough.max(Ttl::MIN.as_duration())).map_or(ttl, |enough| enough.min(ttl))
+    match Ttl::new(long_enough.max(Ttl::MIN.as_duration())) {
+        Ok(enough) => enough.min(ttl),
+        Err(_) => ttl,
+    }
 }
 
 /// Each iteration at least halves the shortfall, even at the maximum drift.
@@ -131,8 +137,12 @@ const APPROACHES: u32 = 32;
 /// Returns the time left of `min_hold` as a TTL, or `None` if it has passed.
 pub(crate) fn rest(min_hold_end: Moment, now: Moment) -> Option<Ttl> {
     let rest = min_hold_end.saturating_since(now);
+    if rest.is_zero() {
+        return None;
+    }
+
     let in_range = rest.clamp(Ttl::MIN.as_duration(), Ttl::MAX.as_duration());
-    Ttl::new(in_range).ok().filter(|_| !rest.is_zero())
+    Ttl::new(in_range).ok()
 }
 
 #[cfg(test)]

@@ -78,6 +78,7 @@ impl LeaseCell {
         let Tracked { lease, last_try, .. } = tracked;
         let end = lease.deadline();
         let failover = self.unconfirmed_since(lease);
+
         let due = match self.info.renewal {
             Renew::Auto if tracked.is_detaching => end,
             // Confirm the lease immediately. Retries follow the usual schedule.
@@ -88,6 +89,7 @@ impl LeaseCell {
             Renew::Auto => schedule.next(lease, *last_try, u32::MAX).unwrap_or(end).min(end),
             Renew::Manual => end,
         };
+
         Timing { due, end, term: lease.term(), keys: self.info.names.len() }
     }
 
@@ -101,24 +103,29 @@ impl LeaseCell {
         if now >= tracked.lease.deadline() {
             return Step::Expired;
         }
+
         let timing = self.timing_of(&tracked, schedule);
-        let early = timing.term / if tracked.last_try.is_none() { EARLY } else { EARLY_AGAIN };
+        let divisor = if tracked.last_try.is_none() { EARLY } else { EARLY_AGAIN };
+        let early = timing.term / divisor;
         let is_due = timing.due <= now.saturating_add(early) && timing.due < timing.end;
         if !is_due || now > schedule.latest_start(&tracked.lease) {
             // If it is too late to renew, wait for the deadline.
             let due = if timing.due > now { timing.due } else { timing.end };
             return Step::Wait(Timing { due, ..timing });
         }
+
         let stalled = self.limits.check_stalled(now);
         tracked.lease.set_stalled(stalled);
         if stalled {
             // Wait for the deadline. A progress report wakes the keeper earlier.
             return Step::Wait(Timing { due: timing.end, ..timing });
         }
+
         tracked.last_try = Some(now);
         let request = self.request(tracked.lease.ttl(), now);
         let timeout = schedule.timeout_for(&tracked.lease).max(expected);
         let overdue = now.saturating_add(timeout).min(timing.end);
+
         // A late success counts for as long as the lease is valid. Every second attempt ends early
         // nevertheless, because only a timeout makes a store replace a dead connection.
         let by = if tracked.tries.is_multiple_of(2) { timing.end } else { overdue };
@@ -152,11 +159,12 @@ impl LeaseCell {
     #[must_use]
     pub(crate) fn renewal_sent(&self, ttl: Ttl, by: Moment) -> bool {
         let mut tracked = self.tracked();
-        let goes_on = !tracked.lease.state().is_final();
-        if goes_on {
-            self.prolonged(&mut tracked, ttl, by);
+        if tracked.lease.state().is_final() {
+            return false;
         }
-        goes_on
+
+        self.prolonged(&mut tracked, ttl, by);
+        true
     }
 
     fn prolonged(&self, tracked: &mut Tracked, ttl: Ttl, by: Moment) {
@@ -178,15 +186,14 @@ impl LeaseCell {
             if now >= tracked.lease.deadline() {
                 return Renewal::Late;
             }
-            (tracked.last_try, tracked.tries) = (None, 0);
+
+            tracked.last_try = None;
+            tracked.tries = 0;
             tracked.renewal_error = None;
-            let left = tracked.shortenings.cap(sent).map_or(left, |cap| left.min(cap.into()));
-            // A renewal sent before a clock step was noticed may predate the step, so subtract it.
+
             // If nothing remains, the next renewal is due immediately.
-            let left = match tracked.stepped {
-                Some((by, seen)) if sent < seen => left.saturating_sub(by),
-                _ => left,
-            };
+            let left = tracked.trusted_part(left, sent);
+
             if left >= Ttl::MIN.as_duration() {
                 let mut renewed = tracked.lease.clone();
                 renewed.handle_renewed(left, sent, now);
@@ -230,8 +237,11 @@ impl LeaseCell {
     /// Sets the TTL for later renewals.
     pub(crate) fn set_ttl(&self, ttl: Ttl) {
         self.change(|tracked| {
-            let cap = tracked.shortenings.cap(Moment::NEVER);
-            tracked.lease.set_ttl(cap.map_or(ttl, |cap| cap.min(ttl)));
+            let ttl = match tracked.shortenings.cap(Moment::NEVER) {
+                Some(cap) => cap.min(ttl),
+                None => ttl,
+            };
+            tracked.lease.set_ttl(ttl);
         });
     }
 
@@ -243,6 +253,23 @@ impl LeaseCell {
     /// Returns the time of the latest failover if the new primary has not confirmed the lease yet.
     pub(super) fn unconfirmed_since(&self, lease: &Lease) -> Option<Moment> {
         let failover = self.info.failovers.as_ref()?.latest();
-        (lease.last_success() < failover).then_some(failover)
+        if lease.last_success() < failover { Some(failover) } else { None }
+    }
+}
+
+impl Tracked {
+    /// Returns how much of `left`, the reply to a renewal sent at `sent`, can be relied on.
+    fn trusted_part(&self, mut left: Duration, sent: Moment) -> Duration {
+        if let Some(cap) = self.shortenings.cap(sent) {
+            left = left.min(cap.into());
+        }
+
+        // A renewal sent before a clock step was noticed may predate the step, so subtract it.
+        if let Some((by, seen)) = self.stepped
+            && sent < seen
+        {
+            left = left.saturating_sub(by);
+        }
+        left
     }
 }

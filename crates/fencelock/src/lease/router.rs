@@ -3,13 +3,16 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, OnceLock, PoisonError, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use fencelock_core::{HandOff, ListenerId, Moment, Token, Wakeup};
-use fencelock_store::{Clock, WakeupSink, rt};
+use fencelock_store::{
+    Clock, WakeupSink,
+    rt::{self, IgnorePoison},
+};
 
 use super::cell::LeaseCell;
 use crate::types::sync::{Mutex, MutexGuard};
@@ -44,12 +47,13 @@ impl Subscriber {
     }
 
     fn routes(&self) -> MutexGuard<'_, BTreeMap<Token, Route>> {
-        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.routes.lock().ignore_poison()
     }
 
     /// Returns the ID that directs a request's wakeups here, unless the subscription broke.
     pub(crate) fn listener(&self) -> Option<ListenerId> {
-        self.listener.get().copied().filter(|_| !self.is_broken())
+        let listener = *self.listener.get()?;
+        if self.is_broken() { None } else { Some(listener) }
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -134,11 +138,16 @@ impl Drop for RouteGuard {
             // A thread of the parent may have held the mutex at the fork.
             return;
         }
+
         let mut routes = self.subscriber.routes();
         // A waiter's route may have been replaced by that of its lease.
-        let same = |route: &Route| self.waits == matches!(route, Route::Waiter(_));
-        let own = routes.get(&self.token).is_some_and(same);
-        let route = if own { routes.remove(&self.token) } else { None };
+        let is_own = match routes.get(&self.token) {
+            Some(Route::Waiter(_)) => self.waits,
+            Some(Route::Holder(_)) => !self.waits,
+            None => false,
+        };
+        let route = if is_own { routes.remove(&self.token) } else { None };
+
         drop(routes);
         drop(route);
     }
@@ -166,7 +175,7 @@ pub(crate) struct PendingWakeups {
 
 impl Mailbox {
     fn pending(&self) -> MutexGuard<'_, PendingWakeups> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock().ignore_poison()
     }
 
     fn deliver(&self, wakeup: Wakeup, now: Moment) {
@@ -181,6 +190,7 @@ impl Mailbox {
             _ => return,
         }
         drop(pending);
+
         self.notify.notify_one();
     }
 

@@ -26,14 +26,24 @@ impl Shortenings {
     /// Records that a request was either executed or certainly will not be.
     pub(crate) fn end(&mut self, now: Moment) {
         let Some((count, ttl)) = self.pending else { return };
-        self.pending = (count > 1).then_some((count - 1, ttl));
-        self.finished = Some((now, self.finished.map_or(ttl, |(_, earlier)| earlier.min(ttl))));
+        self.pending = if count > 1 { Some((count - 1, ttl)) } else { None };
+
+        let shortest = match self.finished {
+            Some((_, earlier)) => earlier.min(ttl),
+            None => ttl,
+        };
+        self.finished = Some((now, shortest));
     }
 
     /// Returns the most that a renewal sent at `sent` can be trusted to have left.
     pub(crate) fn cap(&self, sent: Moment) -> Option<Ttl> {
-        let overlapping = self.finished.filter(|(at, _)| sent < *at).map(|(_, ttl)| ttl);
-        self.pending.map(|(_, ttl)| ttl).into_iter().chain(overlapping).min()
+        let pending = self.pending.map(|(_, ttl)| ttl);
+        let overlapping = match self.finished {
+            Some((at, ttl)) if sent < at => Some(ttl),
+            _ => None,
+        };
+
+        [pending, overlapping].into_iter().flatten().min()
     }
 }
 
@@ -43,9 +53,8 @@ impl LeaseCell {
         let now = self.clock.now();
         self.change(|tracked| {
             tracked.shortenings.begin(ttl);
-            tracked
-                .lease
-                .handle_shortening(tracked.shortenings.cap(Moment::NEVER).unwrap_or(ttl), now);
+            let shortest = tracked.shortenings.cap(Moment::NEVER).unwrap_or(ttl);
+            tracked.lease.handle_shortening(shortest, now);
         });
     }
 

@@ -88,14 +88,15 @@ impl LeaseCell {
     pub(crate) fn state(&self) -> LeaseState {
         let state = decode(self.state.load(Ordering::Acquire));
         if self.is_forked() {
-            LeaseState::Lost(LossReason::Forked)
-        } else if !state.is_final() && !self.is_valid_at(self.clock.now()) {
-            // Read again, because the lease may have ended between the two loads.
-            let again = decode(self.state.load(Ordering::Acquire));
-            if again.is_final() { again } else { self.state_past_deadline() }
-        } else {
-            state
+            return LeaseState::Lost(LossReason::Forked);
         }
+        if state.is_final() || self.is_valid_at(self.clock.now()) {
+            return state;
+        }
+
+        // Read again, because the lease may have ended between the two loads.
+        let again = decode(self.state.load(Ordering::Acquire));
+        if again.is_final() { again } else { self.state_past_deadline() }
     }
 
     /// Returns `true` if the recorded state is final, without reading the clock.
@@ -122,7 +123,11 @@ impl LeaseCell {
 
     /// Waits until the deadline differs from `seen`.
     pub(crate) async fn deadline_changed(&self, seen: Moment) -> Moment {
-        self.wait_for(|| Some(self.deadline()).filter(|&deadline| deadline != seen)).await
+        self.wait_for(|| {
+            let deadline = self.deadline();
+            if deadline == seen { None } else { Some(deadline) }
+        })
+        .await
     }
 
     /// Waits for a loss, which the keeper's timer signals at the deadline. A release is no loss.

@@ -1,8 +1,9 @@
 //! Connects a lease to the local queue of tasks that wait for it.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use fencelock_core::{LeaseState, min_validity};
+use fencelock_store::rt::IgnorePoison;
 
 use super::{cell::LeaseCell, local_pass::Tenure};
 
@@ -29,7 +30,7 @@ impl LeaseCell {
 
     /// Stores the turn until the lease ends or [`LeaseCell::end_turn`] is called.
     pub(crate) fn set_turn(&self, turn: Turn) {
-        *self.turn.lock().unwrap_or_else(PoisonError::into_inner) = Some(turn);
+        *self.turn.lock().ignore_poison() = Some(turn);
         // A thread that ended the lease just now found no turn to drop.
         if self.is_over() {
             drop(self.end_turn());
@@ -38,7 +39,7 @@ impl LeaseCell {
 
     /// Takes the turn. Dropping it advances the queue and runs wakers.
     pub(crate) fn end_turn(&self) -> Option<Turn> {
-        self.turn.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.turn.lock().ignore_poison().take()
     }
 
     /// Ends the current tenure and starts one with the next fencing token, if a pass is
@@ -47,12 +48,14 @@ impl LeaseCell {
         let tracked = self.tracked();
         let now = self.clock.now();
         let lease = &tracked.lease;
+
         let fit = lease.state() == LeaseState::Held
             && self.unconfirmed_since(lease).is_none()
             && now.saturating_add(min_validity(lease.ttl())) < lease.deadline();
         if !fit || self.is_forked() {
             return None;
         }
+
         // The lease stays locked, so a loss or release cannot interleave.
         self.local.pass(now, lease.ttl())
     }

@@ -25,11 +25,13 @@ impl Work {
 
     /// Records that the lost lease needs a release. Returns `true` if that must wait for the work.
     pub(crate) fn defers_release(&self) -> bool {
-        self.0.fetch_or(RELEASE_DUE, Ordering::AcqRel) & RUNNING != 0
+        let before = self.0.fetch_or(RELEASE_DUE, Ordering::AcqRel);
+        before & RUNNING != 0
     }
 
     /// Marks any work as ended. Returns `true` if a release may be waiting for that.
     pub(crate) fn end(&self) -> bool {
-        self.0.fetch_and(!RUNNING, Ordering::AcqRel) == RUNNING | RELEASE_DUE
+        let before = self.0.fetch_and(!RUNNING, Ordering::AcqRel);
+        before == RUNNING | RELEASE_DUE
     }
 }
