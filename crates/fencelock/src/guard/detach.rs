@@ -21,55 +21,71 @@ use crate::{
 /// Extends a lease to its full TTL, unbinds it from this process and stops tracking it. On an
 /// error, dropping the guard releases it.
 pub(crate) async fn detach(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Result<Ticket, Error> {
-    let named = |error: Error| error.with_lock(&cell.info.names, &context.display);
-    let lost = |reason| named(Error::lost(reason, Some(cell.age())));
     if let LeaseState::Lost(reason) = cell.state() {
-        return Err(lost(reason));
+        return Err(loss_error(context, cell, reason));
     }
+
     let ttl = cell.cut(cell.ttl());
     // The store may execute the request whatever happens here, so stop local hand-offs.
     cell.local.set_private();
     // A renewal after the exchange would report a false loss.
     cell.stop_renewing();
+
     let is_bound = cell.info.binding != Binding::Unbound;
     let ticket = if is_bound {
         // A token that is bound to this process can't outlive it.
-        let mut request = exchange_request(context, &cell.info.names, cell.info.token, ttl)?;
-        request.metadata = cell.info.metadata.clone();
-        let (to, mut exchange) = (request.to, Exchange::new(context, request));
-        let limit = context.timeouts().for_lease(cell.deadline());
-        let (grant, _) = exchange.run(limit).await.map_err(|why| match why {
-            Failure::NotHeld(reason) => {
-                context.lose(cell, reason);
-                lost(cell.loss())
-            }
-            Failure::Other(error) => error,
-        })?;
-        // Best effort: without the mark, a revocation goes unheard, but the lease still expires.
-        let mut last = RenewRequest::new(cell.info.names.clone(), to, ttl);
-        last.retain = cell.info.retain;
-        last.unattended = true;
-        if let Err(error) =
-            context.renew(&last, context.timeouts().single(Moment::NEVER)).await.result
-        {
-            tracing::debug!(lock = %last.names, store = %context.display, %error, "failed to mark a lease as unattended");
-        }
-        if !exchange.outstanding.take().is_some_and(Outstanding::keep) {
-            return Err(lost(LossReason::Closed));
-        }
-        exchange.disarm();
-        Ticket::new(cell.info.names.clone(), to, ttl, grant.fence.token())
+        unbind(context, cell, ttl).await?
     } else {
         renew_once(context, cell).await?;
         cell.ticket(ttl)
     };
+
     // This sends nothing, and stops the guard's `Drop` from releasing.
     match cell.releasing() {
         // The thread that ended the lease releases its token, which only an exchange replaces.
-        Ending::WasLost(reason) if !is_bound => return Err(lost(reason)),
+        Ending::WasLost(reason) if !is_bound => return Err(loss_error(context, cell, reason)),
         _ => context.keeper.remove(cell),
     }
     Ok(ticket)
+}
+
+/// Exchanges the lease's token for one that is bound to no process, and marks it as unattended.
+async fn unbind(context: &Arc<Context>, cell: &Arc<LeaseCell>, ttl: Ttl) -> Result<Ticket, Error> {
+    let mut request = exchange_request(context, &cell.info.names, cell.info.token, ttl)?;
+    request.metadata = cell.info.metadata.clone();
+    let to = request.to;
+
+    let mut exchange = Exchange::new(context, request);
+    let limit = context.timeouts().for_lease(cell.deadline());
+    let grant = match exchange.run(limit).await {
+        Ok((grant, _)) => grant,
+        Err(Failure::NotHeld(reason)) => {
+            context.lose(cell, reason);
+            return Err(loss_error(context, cell, cell.loss()));
+        }
+        Err(Failure::Other(error)) => return Err(error),
+    };
+
+    // Best effort: without the mark, a revocation goes unheard, but the lease still expires.
+    let mut last = RenewRequest::new(cell.info.names.clone(), to, ttl);
+    last.retain = cell.info.retain;
+    last.unattended = true;
+    let by = context.timeouts().single(Moment::NEVER);
+    if let Err(error) = context.renew(&last, by).await.result {
+        tracing::debug!(lock = %last.names, store = %context.display, %error, "failed to mark a lease as unattended");
+    }
+
+    let is_kept = exchange.outstanding.take().is_some_and(Outstanding::keep);
+    if !is_kept {
+        return Err(loss_error(context, cell, LossReason::Closed));
+    }
+
+    exchange.disarm();
+    Ok(Ticket::new(cell.info.names.clone(), to, ttl, grant.fence.token()))
+}
+
+fn loss_error(context: &Context, cell: &LeaseCell, reason: LossReason) -> Error {
+    Error::lost(reason, Some(cell.age())).with_lock(&cell.info.names, &context.display)
 }
 
 /// Renews the lease for its full TTL and marks it as unattended.
@@ -78,8 +94,9 @@ async fn renew_once(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Result<(),
     let mut last = cell.renew_request();
     last.unattended = true;
     let Some(response) = context.renew_lease(cell, &last).await else {
-        return Err(named(Error::lost(cell.loss(), Some(cell.age()))));
+        return Err(loss_error(context, cell, cell.loss()));
     };
+
     let answer = match response.result.map_err(|error| named(Error::from_store(error))) {
         Ok(reply) => reply.answer,
         Err(error) if error.kind() == ErrorKind::Denied => {
@@ -88,6 +105,7 @@ async fn renew_once(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Result<(),
         }
         Err(error) => return Err(error),
     };
+
     let reason = match answer {
         Renewed::Extended { remaining, .. } => {
             match cell.renewed(last.ttl, remaining, response.sent, context.clock.now()) {
@@ -98,9 +116,10 @@ async fn renew_once(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Result<(),
         Renewed::NotHeld(why) => loss_reason(&why),
         _ => return Err(named(Error::unconfirmed_renewal())),
     };
+
     context.lose(cell, reason);
     // Another thread may have ended the lease first, for a different reason.
-    Err(named(Error::lost(cell.loss(), Some(cell.age()))))
+    Err(loss_error(context, cell, cell.loss()))
 }
 
 /// Takes over the lease of a ticket: a new grant, with a token of its own.
@@ -111,26 +130,30 @@ pub(crate) async fn adopt(
 ) -> Result<Guard, Error> {
     context.check_open()?;
     context.keeper.start()?;
+
     let named = |error: Error| error.with_lock(ticket.names(), &context.display);
     let ttl = checked_ttl(context, ticket.ttl().as_duration()).map_err(named)?;
     let mut request = exchange_request(context, ticket.names(), ticket.token(), ttl)?;
     request.floor = ticket.fencing_token();
     request.value.clone_from(&ticket.value);
-    let (to, own_metadata) = (request.to, request.metadata.clone());
+    let to = request.to;
+    let own_metadata = request.metadata.clone();
+
     let mut exchange = Exchange::new(context, request);
     let limit = context.timeouts().single(Moment::NEVER);
     let (grant, sent) = exchange.run(limit).await.map_err(|why| match why {
         Failure::NotHeld(reason) => named(Error::lost(reason, None)),
         Failure::Other(error) => error,
     })?;
+
     let drift = context.settings.drift;
     let now = context.clock.now();
-    if now.saturating_add(min_validity(ttl))
-        >= drift.deadline(grant.remaining.min(ttl.into()), sent)
-    {
+    let deadline = drift.deadline(grant.remaining.min(ttl.into()), sent);
+    if now.saturating_add(min_validity(ttl)) >= deadline {
         let what = "the lease was adopted, but the reply arrived too late";
         return Err(named(Error::new(ErrorKind::TooLate, what)));
     }
+
     let whole_values = context.store.capabilities().whole_values;
     let info = LeaseInfo {
         names: ticket.names().clone(),
@@ -157,6 +180,7 @@ pub(crate) async fn adopt(
         last_fence: None,
         contended: false,
     };
+
     let cell = Arc::new(LeaseCell::new(info, granted, drift, context.clock.clone()));
     let guard = Guard::new(Arc::clone(context), cell)?;
     exchange.disarm();
@@ -172,6 +196,7 @@ fn exchange_request(
 ) -> Result<ExchangeRequest, Error> {
     let mut request = ExchangeRequest::new(names.clone(), from, rt::fresh_token(), ttl);
     request.retain = context.settings.retain;
+
     let label = context.settings.label.as_deref();
     let none = std::collections::BTreeMap::new();
     request.metadata = metadata::write(&context.own_metadata, label, &none)?;
@@ -219,6 +244,7 @@ impl<'a> Exchange<'a> {
                 self.in_flight.count -= 1;
                 return Err(Failure::Other(closed.with_names(&self.request.names)));
             }
+
             let response = context.call(context.store.exchange_token(&self.request, limit)).await;
             let what = match response.result {
                 Ok(reply) => match reply.answer {
@@ -239,6 +265,7 @@ impl<'a> Exchange<'a> {
                     return Err(Failure::Other(self.failed(error)));
                 }
             };
+
             self.in_flight.count -= 1;
             let error = Error::new(ErrorKind::TooLate, what).with_names(&self.request.names);
             return Err(Failure::Other(error.with_store(&context.display)));

@@ -19,6 +19,7 @@ pub(crate) async fn check_released(
         Released::Taken => LossReason::Taken,
         Released::Expired => LossReason::ExpiredAtStore,
     };
+
     for part in parts {
         let by = part.context.timeouts().single(Moment::NEVER);
         for name in part.names() {
@@ -33,5 +34,6 @@ pub(crate) async fn check_released(
             }
         }
     }
+
     Err(error(reason))
 }

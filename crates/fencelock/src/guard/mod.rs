@@ -69,6 +69,7 @@ impl Guard {
     /// Registers a lease with the keeper. On an error, the caller must release it.
     pub(crate) fn new(context: Arc<Context>, cell: Arc<LeaseCell>) -> Result<Self, Error> {
         cell.local.meter.set(context.meter);
+
         let latest_failover = || context.failovers.as_ref().map(|failovers| failovers.latest());
         let failover = latest_failover();
         let first = cell.timing(context.schedule()).due;
@@ -78,6 +79,7 @@ impl Guard {
             context.keeper.reschedule(&cell);
         }
         context.catch_up(&cell);
+
         let tenure = cell.local.tenure();
         let guard = Self { context, cell, tenure };
         if guard.context.is_closed() {
@@ -127,11 +129,13 @@ impl Guard {
         let named = |error: Error| error.with_lock(self.names(), &context.display);
         let ttl = checked_ttl(context, ttl).map_err(named)?;
         self.check_live()?;
+
         let mut request = cell.renew_request();
         request.ttl = cell.cut(ttl);
         let Some(response) = context.renew_lease(cell, &request).await else {
             return self.check_live();
         };
+
         match response.result.map(|reply| reply.answer) {
             Ok(Renewed::Extended { remaining, revoked, waiting, .. }) => {
                 cell.learn(waiting, revoked);
@@ -151,6 +155,7 @@ impl Guard {
             Ok(_) => return self.renewal_failed(Error::unconfirmed_renewal(), response.sent),
             Err(error) => return self.renewal_failed(Error::from_store(error), response.sent),
         }
+
         self.check_live()
     }
 
@@ -169,7 +174,8 @@ impl Guard {
     /// Returns why the last renewal failed, or `None` if it succeeded or none has finished.
     #[must_use]
     pub fn renewal_error(&self) -> Option<Error> {
-        Some(self.cell.renewal_error()?.with_lock(self.names(), &self.context.display))
+        let error = self.cell.renewal_error()?;
+        Some(error.with_lock(self.names(), &self.context.display))
     }
 
     /// Returns an error if the lock is lost.
@@ -421,14 +427,16 @@ impl Guard {
     /// clock](crate::Client::clock), or `None` if it is not set.
     #[must_use]
     pub fn max_hold_end(&self) -> Option<Moment> {
-        Some(self.cell.limits.limit).filter(|&limit| limit != Moment::NEVER)
+        let end = self.cell.limits.limit;
+        if end == Moment::NEVER { None } else { Some(end) }
     }
 
     /// Returns when [`min_hold`](crate::Mutex::min_hold) ends on the [client's
     /// clock](crate::Client::clock), or `None` if it is not set.
     #[must_use]
     pub fn min_hold_end(&self) -> Option<Moment> {
-        Some(self.cell.limits.min_hold_end()).filter(|&until| until != Moment::START)
+        let end = self.cell.limits.min_hold_end();
+        if end == Moment::START { None } else { Some(end) }
     }
 
     /// Reports progress for [`Mutex::progress_within`](crate::Mutex::progress_within). This reads
@@ -489,8 +497,10 @@ impl Guard {
 
     /// Returns the fencing token if it authorises writes, which a shared grant's number does not.
     pub(crate) fn own_fence(&self) -> Option<FencingToken> {
-        let alone = matches!(self.cell().info.mode, Mode::Exclusive | Mode::Owned(_));
-        self.fencing_token().filter(|_| alone)
+        match self.cell().info.mode {
+            Mode::Exclusive | Mode::Owned(_) => self.fencing_token(),
+            _ => None,
+        }
     }
 
     pub(crate) fn loss_error(&self, reason: LossReason) -> Error {
@@ -529,6 +539,7 @@ impl Drop for Guard {
         if self.cell.is_current(&self.tenure) {
             release::release_in_background(self);
         }
+
         // That call may itself have passed the lease on, together with the turn.
         if self.cell.is_current(&self.tenure) {
             // Wake the next local waiter after queueing the release.

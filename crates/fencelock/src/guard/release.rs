@@ -56,16 +56,20 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
         // The parent process owns the lease.
         return Ok(Released::Unknown);
     }
+
     guard.context.keeper.end_work(&guard.cell);
     if guard.cell.pass_on(&guard.tenure) {
         return Ok(Released::Held);
     }
-    let (context, cell) = (guard.context(), guard.cell());
+
+    let context = guard.context();
+    let cell = guard.cell();
     let turn = cell.end_turn();
     // From here, `close` waits for this release instead of ending the lease.
     let outstanding = Outstanding::new(context, Job::of_lease(cell));
     let ending = cell.releasing();
     context.keeper.remove(cell);
+
     let lost = match ending {
         Ending::Expired(reason) => {
             context.report_loss(cell, reason);
@@ -83,6 +87,7 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
             _ => {}
         }
     }
+
     let mut unfinished = Unfinished { context, cell, is_over: false, _outstanding: outstanding };
     let request = cell.release_request();
     let released = {
@@ -96,6 +101,7 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
             None => sending.await,
         }
     };
+
     // The store may forget the token at the next grant. A late copy of the acquire could then be
     // granted or queued, so the keeper must continue.
     let stray = cell.info.stray.is_some();
@@ -103,6 +109,7 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
     if (confirmed && !stray) || lost == Some(LossReason::Closed) {
         unfinished.is_over = true;
     }
+
     let released = released.map_err(|error| {
         tracing::warn!(
             lock = %request.names, store = %context.display, %error,
@@ -110,6 +117,7 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
         );
         Error::unreleased(error).with_lock(&request.names, &context.display)
     })?;
+
     Ok(match (released, lost) {
         // An earlier loss stands, even if the store still had the lease.
         (Released::Held, Some(_)) => Released::Expired,
@@ -129,6 +137,7 @@ pub(crate) async fn try_send(
     let mut unsure = false;
     let mut previous = None;
     let mut failures = Failures::default();
+
     loop {
         let slot = WindowSlot::acquire(context, &request.names, Traffic::Release, || end).await?;
         let error = match release_in(&slot, context, request, min_hold_end, end).await {
@@ -136,11 +145,14 @@ pub(crate) async fn try_send(
             Err(error) => error,
         };
         drop(slot);
+
         unsure |= error.outcome() == Outcome::Unknown;
         let next = failures.retry_at(context.clock.now(), end);
-        let Some(next) = next.filter(|_| error.is_transient()) else {
-            return Err(context.last_cause(error, previous, end));
+        let next = match next {
+            Some(next) if error.is_transient() => next,
+            _ => return Err(context.last_cause(error, previous, end)),
         };
+
         previous = Some(error);
         context.clock.sleep_until(next).await;
     }
@@ -181,17 +193,24 @@ pub(crate) fn release_in_background(guard: &Guard) {
     if guard.cell().is_forked() {
         return;
     }
+
     guard.context.keeper.end_work(&guard.cell);
     // Usually the lease was already released, which also unregistered it.
-    if guard.cell().is_over() || guard.cell.pass_on(&guard.tenure) {
+    if guard.cell().is_over() {
         return;
     }
-    let (context, cell) = (guard.context(), guard.cell());
+    if guard.cell.pass_on(&guard.tenure) {
+        return;
+    }
+
+    let context = guard.context();
+    let cell = guard.cell();
     let ending = cell.releasing();
     if matches!(ending, Ending::WasHeld | Ending::Expired(_)) {
         context.keeper.push(Job::of_lease(cell));
         context.keeper.remove(cell);
     }
+
     if let Ending::Expired(reason) = ending {
         context.report_loss(cell, reason);
     }

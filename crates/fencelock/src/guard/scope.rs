@@ -9,7 +9,7 @@ use std::{
     task::Poll,
 };
 
-use fencelock_core::{LossReason, Mode, Names};
+use fencelock_core::{LockName, LossReason, Mode, Names};
 use fencelock_store::rt;
 
 use super::{Guard, Held, check_released, release};
@@ -35,6 +35,10 @@ impl ScopedLock {
     pub(super) fn of(context: &Context, names: &Names, mode: &Mode) -> Self {
         Self { store: Arc::clone(&context.identity), names: names.clone(), mode: mode.clone() }
     }
+
+    fn includes(&self, name: &LockName) -> bool {
+        self.names.as_slice().binary_search(name).is_ok()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,22 +63,24 @@ pub(crate) fn check_trying(context: &Context, names: &Names, mode: &Mode) -> Res
 }
 
 fn check(context: &Context, names: &Names, mode: &Mode, intent: Intent) -> Result<(), Error> {
-    let check = |held: &Vec<ScopedLock>| {
-        let collides = |around: &&ScopedLock| {
-            *around.store == *context.identity && conflicts(&around.mode, mode, intent)
-        };
-        let mut around = held.iter().filter(collides);
-        around.find_map(|held| {
-            names.iter().find(|name| held.names.as_slice().binary_search(name).is_ok()).cloned()
-        })
-    };
-    match HELD_HERE.try_with(check).unwrap_or_default() {
-        None => Ok(()),
-        Some(name) => {
-            let what = format!("`{name}` is already held by an enclosing `run`");
-            Err(Error::new(ErrorKind::AlreadyHeld, what).with_lock(names, &context.display))
+    let checked = HELD_HERE.try_with(|enclosing| {
+        for held in enclosing {
+            let is_same_store = *held.store == *context.identity;
+            if !is_same_store || !conflicts(&held.mode, mode, intent) {
+                continue;
+            }
+
+            if let Some(name) = names.iter().find(|name| held.includes(name)) {
+                let what = format!("`{name}` is already held by an enclosing `run`");
+                let error = Error::new(ErrorKind::AlreadyHeld, what);
+                return Err(error.with_lock(names, &context.display));
+            }
         }
-    }
+        Ok(())
+    });
+
+    // Outside any `run`, the task-local is not set.
+    checked.unwrap_or(Ok(()))
 }
 
 /// Returns `true` if a held lock blocks a nested request. A nested reader could wait behind a
@@ -99,7 +105,9 @@ where
 {
     let held = guard.held();
     let work = || work(held.clone());
-    match scoped(vec![guard.begin_work()], work, || held.loss(), held.lost()).await {
+    let here = vec![guard.begin_work()];
+
+    match scoped(here, work, || held.loss(), held.lost()).await {
         Ok(output) => finish(guard, output).await,
         // Dropping the guard releases any remaining lease in the background.
         Err(reason) => Err(guard.loss_error(reason)),
@@ -121,10 +129,14 @@ impl Guard {
 pub(crate) async fn finish<T>(guard: Guard, output: T) -> Result<T, Error> {
     // The lease may have expired during the last poll of the work.
     guard.check_live()?;
-    let (age, held) = (guard.age(), guard.held());
+
+    let age = guard.age();
+    let held = guard.held();
     let error =
         |reason| Error::lost(reason, Some(age)).with_lock(held.names(), &held.context.display);
-    check_released(release::release(guard).await, std::slice::from_ref(&held), error).await?;
+
+    let released = release::release(guard).await;
+    check_released(released, std::slice::from_ref(&held), error).await?;
     Ok(output)
 }
 
@@ -141,6 +153,7 @@ pub(crate) async fn scoped<Fut: Future>(
     let scoped = HELD_HERE.scope(around(here), async { work().await });
     rt::pin!(scoped);
     rt::pin!(lost);
+
     poll_fn(|cx| {
         // Check the clock first: after a process pause, the work must not run even if the loss
         // timer is late.

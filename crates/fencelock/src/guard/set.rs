@@ -38,8 +38,13 @@ impl GuardSet {
 
     /// Checks that all parts are still held, and enables their `min_hold`.
     pub(crate) fn commit(&self) -> Result<(), Error> {
-        self.0.iter().try_for_each(Guard::check_live)?;
-        self.0.iter().for_each(|guard| guard.cell().limits.set_min_hold_enabled(true));
+        for guard in &self.0 {
+            guard.check_live()?;
+        }
+
+        for guard in &self.0 {
+            guard.cell().limits.set_min_hold_enabled(true);
+        }
         Ok(())
     }
 
@@ -53,10 +58,14 @@ impl GuardSet {
     pub(crate) async fn try_release(mut self) -> Result<Released, Error> {
         let guards = std::mem::take(&mut self.0);
         let results = all(guards.into_iter().rev().map(Guard::try_release)).await;
-        match results.iter().flatten().copied().fold(Released::Held, Released::or_worse) {
-            lost @ (Released::Expired | Released::Taken) => Ok(lost),
-            worst => results.into_iter().find(Result::is_err).unwrap_or(Ok(worst)),
+
+        let worst = results.iter().flatten().copied().fold(Released::Held, Released::or_worse);
+        if matches!(worst, Released::Expired | Released::Taken) {
+            return Ok(worst);
         }
+
+        let first_error = results.into_iter().find(Result::is_err);
+        first_error.unwrap_or(Ok(worst))
     }
 
     /// Releases an incomplete set, leaving slow releases to the keeper, at `by` at the latest.
@@ -93,6 +102,7 @@ pub(crate) async fn first<F: Future>(futures: impl Iterator<Item = F>) -> F::Out
 async fn all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
     let mut running: Vec<Pin<Box<F>>> = futures.map(Box::pin).collect();
     let mut outputs = Vec::with_capacity(running.len());
+
     poll_fn(|cx| {
         running.retain_mut(|future| match future.as_mut().poll(cx) {
             Poll::Ready(output) => {
@@ -104,5 +114,6 @@ async fn all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
         if running.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
+
     outputs
 }

@@ -72,16 +72,19 @@ impl TokenLease {
         let named = |error: Error| error.with_lock(&self.names, &self.context.display);
         self.context.check_open()?;
         let ttl = checked_ttl(&self.context, ttl).map_err(named)?;
+
         let hint = "the lease was not released, but rely only on its previous expiry";
         let failed = |error: Error| named(error.with_hint(hint));
         let request = self.renew_request(ttl);
         let end = self.context.clock.now().saturating_add(RENEW_LIMIT);
         let mut previous = None;
         let mut failures = Failures::default();
+
         loop {
             let by = self.context.timeouts().repeatable(Moment::NEVER);
             let response = self.context.renew(&request, by).await;
             let next = failures.retry_at(self.context.clock.now(), end).unwrap_or(end);
+
             match response.result.map(|reply| reply.answer) {
                 Ok(Renewed::Extended { remaining, .. }) => return Ok(remaining),
                 Ok(Renewed::NotHeld(why)) => {
@@ -102,6 +105,7 @@ impl TokenLease {
                 Ok(_) if next < end => {}
                 Ok(_) => return Err(failed(Error::unconfirmed_renewal())),
             }
+
             self.context.clock.sleep_until(next).await;
             rt::yield_now().await;
         }
@@ -136,9 +140,11 @@ impl TokenLease {
     /// Same as [`TokenLease::release`].
     pub async fn try_release(&self) -> Result<Released, Error> {
         self.context.check_open()?;
+
         let mut request = ReleaseRequest::new(self.names.clone(), self.token);
         request.retain = self.context.settings.retain;
         request.value.clone_from(&self.value);
+
         let sent = release::try_send(&self.context, &request, Moment::START).await;
         sent.map_err(|error| Error::unreleased(error).with_lock(&self.names, &self.context.display))
     }
@@ -167,12 +173,14 @@ impl TokenLease {
         let named = |error: Error| error.with_lock(&self.names, &self.context.display);
         let ttl = checked_ttl(&self.context, ttl).map_err(named)?;
         self.context.check_open()?;
+
         for name in &self.names {
             if self.is_shared(name).await.map_err(named)? {
                 let what = "cannot adopt a shared lock; only exclusive locks can be adopted";
                 return Err(named(Error::new(ErrorKind::Unsupported, what)));
             }
         }
+
         let mut ticket = Ticket::new(self.names.clone(), self.token, ttl, None);
         ticket.value.clone_from(&self.value);
         detach::adopt(&self.context, &ticket, Renew::Auto).await

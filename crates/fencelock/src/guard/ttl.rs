@@ -31,9 +31,11 @@ impl Guard {
         if !self.is_valid() {
             return Ok(None);
         }
+
         let found = stored_ttl(self.context(), self.cell().renew_request()).await;
         match found {
-            Ok(Ok(left)) => Ok(self.is_valid().then_some(left)),
+            Ok(Ok(left)) if self.is_valid() => Ok(Some(left)),
+            Ok(Ok(_)) => Ok(None),
             Ok(Err(reason)) => {
                 self.context().lose(self.cell(), reason);
                 Ok(None)
@@ -69,13 +71,17 @@ impl Guard {
     /// reach the store at any time, so this guard never again counts on more than `ttl` at once.
     pub async fn refresh(&self, ttl: Duration) -> Result<(), Error> {
         self.renew(ttl).await?;
-        let (context, cell) = (self.context(), self.cell());
+
+        let context = self.context();
+        let cell = self.cell();
         let mut lease = cell.renew_request();
         lease.ttl = checked_ttl(context, ttl)?;
+
         // A local waiter must not inherit a lease that may yet be shortened.
         cell.local.set_private();
         cell.begin_shortening(lease.ttl);
         context.keeper.reschedule(cell);
+
         let result = shorten(context, &lease, cell.deadline()).await;
         let no_copy_in_flight = match &result {
             Ok(reply) => reply.once,
@@ -84,14 +90,20 @@ impl Guard {
         if no_copy_in_flight {
             cell.end_shortening();
         }
-        if let Ok(Shortened::NotHeld(why)) = result.as_ref().map(|reply| &reply.answer) {
+
+        if let Ok(reply) = &result
+            && let Shortened::NotHeld(why) = &reply.answer
+        {
             context.lose(cell, loss_reason(why));
         }
         self.check_live()?;
-        let hint =
-            "the lease is now valid for at most the new ttl, but the store may keep it longer";
-        let failed = |error| context.store_error(error).with_names(self.names()).with_hint(hint);
-        result.map(drop).map_err(failed)
+
+        if let Err(error) = result {
+            let hint =
+                "the lease is now valid for at most the new ttl, but the store may keep it longer";
+            return Err(context.store_error(error).with_names(self.names()).with_hint(hint));
+        }
+        Ok(())
     }
 
     /// Calls [`Guard::refresh`], retrying transient store errors according to `retry`.
@@ -103,14 +115,18 @@ impl Guard {
     /// # Cancel safety
     /// See [`Guard::refresh`].
     pub async fn refresh_with(&self, ttl: Duration, retry: RetryStrategy) -> Result<(), Error> {
-        let (clock, mut backoff) = (&self.context().clock, retry.start());
+        let clock = &self.context().clock;
+        let mut backoff = retry.start();
+
         loop {
             let error = match self.refresh(ttl).await {
                 Err(error) if error.retry() == RetryAdvice::Later => error,
                 result => return result,
             };
+
             let Some(delay) = backoff.next_delay(rt::chance()) else { return Err(error) };
-            let _lost = clock.timeout_at(clock.now().saturating_add(delay), self.lost()).await;
+            let retry_at = clock.now().saturating_add(delay);
+            let _lost = clock.timeout_at(retry_at, self.lost()).await;
         }
     }
 }
@@ -126,9 +142,13 @@ impl TokenLease {
     /// This method is cancel safe.
     pub async fn ttl(&self) -> Result<Option<Duration>, Error> {
         self.context.check_open()?;
-        let found = stored_ttl(&self.context, self.renew_request(Ttl::MIN)).await;
-        let named = |error: Error| error.with_lock(self.names(), &self.context.display);
-        found.map(Result::ok).map_err(Error::from_non_acquire).map_err(named)
+
+        match stored_ttl(&self.context, self.renew_request(Ttl::MIN)).await {
+            Ok(found) => Ok(found.ok()),
+            Err(error) => {
+                Err(Error::from_non_acquire(error).with_lock(self.names(), &self.context.display))
+            }
+        }
     }
 
     /// Asks the store whether the token still holds the lock.
@@ -154,6 +174,7 @@ impl TokenLease {
     /// This method is cancel safe. A request that was already sent may still take effect.
     pub async fn refresh(&self, ttl: Duration) -> Result<(), Error> {
         self.renew(ttl).await?;
+
         let context = &self.context;
         let lease = self.renew_request(checked_ttl(context, ttl)?);
         let error = match shorten(context, &lease, Moment::NEVER).await.map(|reply| reply.answer) {
@@ -170,6 +191,7 @@ async fn shorten(context: &Context, lease: &RenewRequest, limit: Moment) -> Stor
     let mut request = ShortenRequest::new(lease.names.clone(), lease.token, lease.ttl);
     request.retain = lease.retain;
     request.value.clone_from(&lease.value);
+
     let by = context.timeouts().repeatable(limit);
     context.call(context.store.shorten(&request, by)).await.result
 }
@@ -183,15 +205,21 @@ async fn stored_ttl(
         Ok(Some(left)) => return Ok(Ok(left)),
         Ok(None) => {}
         // The unconfirmed holder may be another one, and a loss needs no confirmation.
-        Err(error)
-            if error.kind() == StoreErrorKind::NotAcknowledged
-                && inspected_ttl(context, &lease, Evidence::Seen).await?.is_none() => {}
+        Err(error) if error.kind() == StoreErrorKind::NotAcknowledged => {
+            let seen = inspected_ttl(context, &lease, Evidence::Seen).await?;
+            if seen.is_some() {
+                return Err(error);
+            }
+        }
         Err(error) => return Err(error),
     }
+
     // An inspection can miss a shared holder, or one on a degraded quorum, and gives no reason for
     // a loss. A renewal is definite, and the shortest one extends a lease only in its last 10 ms.
     lease.ttl = Ttl::MIN;
-    match context.renew(&lease, context.timeouts().single(Moment::NEVER)).await.result?.answer {
+    let by = context.timeouts().single(Moment::NEVER);
+    let reply = context.renew(&lease, by).await.result?;
+    match reply.answer {
         Renewed::Extended { remaining, .. } => Ok(Ok(remaining)),
         Renewed::NotHeld(why) => Ok(Err(loss_reason(&why))),
         _ => Err(StoreError::unknown("the store could not confirm that the lock is held")),
@@ -218,6 +246,7 @@ async fn inspected_ttl(
         let by = context.timeouts().single(Moment::NEVER);
         let reply = context.call(context.store.inspect(&request, by)).await.result?;
         let Inspection::Held(holder) = reply.answer else { return Ok(None) };
+
         let is_ours = match lease.value {
             Some(_) => holder.value == lease.value,
             None => holder.sharing.is_none() && holder.proof == Some(Proof::from(lease.token)),
