@@ -109,9 +109,11 @@ impl super::QuorumBuilder {
     /// Uses `provider` for every Redis URL that has no password, for a binding with one setting.
     #[doc(hidden)]
     pub fn default_credentials(mut self, provider: &CredentialsProvider) -> Self {
-        let needs =
-            |url: &str| url.parse().is_ok_and(|url: fencelock_redis::RedisUrl| !url.has_password());
-        self.providers = self.urls.iter().map(|url| needs(url).then(|| provider.clone())).collect();
+        let provider_for = |url: &String| match url.parse::<fencelock_redis::RedisUrl>() {
+            Ok(url) if !url.has_password() => Some(provider.clone()),
+            _ => None,
+        };
+        self.providers = self.urls.iter().map(provider_for).collect();
         self
     }
 

@@ -23,17 +23,20 @@ pub(crate) async fn if_held(
             "the expected holder must come from `inspect`, `list` or `scan`",
         ));
     };
+
     let names = Names::one(name.clone());
     let named = |error: Error| error.with_names(&names);
     // A view has only the token's hash, and the store compares the token itself.
     let inspect = InspectRequest::new(name);
     let state =
         one_shot::read(context, |by| context.store.inspect(&inspect, by)).await.map_err(named)?;
+
     let proof = match state {
         Inspection::Held(holder) => holder.proof.filter(|proof| hash(proof.reveal()) == *expected),
         _ => None,
     };
     let Some(proof) = proof else { return Ok(Conditional::HolderChanged) };
+
     let request = ConditionalRequest::new(inspect.name, proof, action);
     one_shot::write(context, |by| context.store.if_held(&request, by)).await.map_err(named)
 }
@@ -48,19 +51,25 @@ pub(crate) async fn by_number(
     let inspect = InspectRequest::new(checked(context, name)?);
     let names = Names::one(inspect.name.clone());
     let named = |error: Error| error.with_names(&names);
+
     let state =
         one_shot::read(context, |by| context.store.inspect(&inspect, by)).await.map_err(named)?;
     let (Inspection::Held(holder), Ok(number)) = (state, FencingToken::new(number)) else {
         return Ok(Conditional::HolderChanged);
     };
+
     // The holds of a re-entrant mutex all have one number, so they end together like a single lease.
     if holder.sharing.is_some_and(|sharing| sharing.owner.is_none()) {
         let request = ShareRequest::new(inspect.name, number, action);
         let reply = one_shot::write(context, |by| context.store.if_shared(&request, by));
         return reply.await.map_err(named);
     }
-    let proof = holder.proof.filter(|_| holder.fencing_token == Some(number));
-    let Some(proof) = proof else { return Ok(Conditional::HolderChanged) };
+
+    if holder.fencing_token != Some(number) {
+        return Ok(Conditional::HolderChanged);
+    }
+    let Some(proof) = holder.proof else { return Ok(Conditional::HolderChanged) };
+
     let request = ConditionalRequest::new(inspect.name, proof, action);
     one_shot::write(context, |by| context.store.if_held(&request, by)).await.map_err(named)
 }
@@ -72,6 +81,7 @@ fn checked(
 ) -> Result<LockName, Error> {
     context.check_open()?;
     let name = name.try_into().map_err(|error| Error::config(error.to_string()))?;
+
     if !context.store.capabilities().conditional {
         let what = "this store or dialect does not support conditional actions";
         return Err(Error::new(ErrorKind::Unsupported, what).with_store(&context.display));

@@ -217,17 +217,24 @@ impl ClientBuilder {
     pub(super) fn apply_url(&mut self) {
         let (request_timeout, discovery) = url_limits(&self.url);
         self.settings.discovery = discovery;
+
         #[cfg(feature = "redis-no-provider")]
         if self.url.parse::<fencelock_redis::RedisUrl>().is_ok() {
             self.settings.needs_warm_up = true;
         }
-        if let Some(limit) = request_timeout.filter(|_| !self.has_request_timeout) {
+
+        if let Some(limit) = request_timeout
+            && !self.has_request_timeout
+        {
             self.settings.request_timeout = limit;
         }
+
         #[cfg(feature = "postgres-no-provider")]
         if let Ok(builder) = fencelock_postgres::PostgresStore::builder(&self.url) {
             self.settings.discovery = builder.discovery_time();
-            if let Some(limit) = builder.request_timeout().filter(|_| !self.has_request_timeout) {
+            if let Some(limit) = builder.request_timeout()
+                && !self.has_request_timeout
+            {
                 self.settings.request_timeout = limit;
             }
             self.settings.needs_warm_up = true;
@@ -239,6 +246,7 @@ impl ClientBuilder {
         if self.settings.connect_timeout.is_zero() {
             return Err(Error::config("the connect timeout must be greater than zero"));
         }
+
         let limit = self.settings.request_timeout;
         if limit < Duration::from_millis(1) || limit > Ttl::MAX.as_duration() {
             let what = format!("the request timeout must be between 1ms and 24h, not {limit:?}");
@@ -299,6 +307,7 @@ impl ClientBuilder {
         if self.key_prefix.is_some() {
             return Err(Error::config(format!("a {scheme}: store has no key prefix")));
         }
+
         match self.dialect.as_deref() {
             None | Some("native") => Ok(()),
             Some(other) => Err(Error::config(format!(
@@ -351,25 +360,30 @@ impl ClientBuilder {
                 Error::config(format!("a redis store has no dialect {name:?}; {unknown}"))
             })?,
         };
+
         let url: fencelock_redis::RedisUrl = url.parse().map_err(Error::from_store)?;
-        let kept = own != Password::OfBuilder && url.has_password();
+        let keeps_url_password = own != Password::OfBuilder && url.has_password();
         let mut builder = self.access.apply_to_redis(RedisStore::builder(url));
         if own != Password::OfBuilder {
             builder = builder.quorum_member();
         }
-        if let Some(password) = self.password.as_ref().filter(|_| !kept) {
+        if let Some(password) = &self.password
+            && !keeps_url_password
+        {
             builder = builder.password(password);
         }
+
         let max_ttl = |span: Duration| {
-            let what =
-                |error| Error::config(format!("invalid restart guard duration {span:?}: {error}"));
-            Ttl::new(span).map_err(what)
+            Ttl::new(span).map_err(|error| {
+                Error::config(format!("invalid restart guard duration {span:?}: {error}"))
+            })
         };
         builder = match self.guard {
             RestartGuard::Off => builder,
             RestartGuard::Uptime(span) => builder.restart_guard(max_ttl(span)?),
             RestartGuard::Strict(span) => builder.strict_restart_guard(max_ttl(span)?),
         };
+
         if let Some(prefix) = &self.key_prefix {
             builder = builder.prefix(prefix);
         }

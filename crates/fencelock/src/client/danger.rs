@@ -57,6 +57,7 @@ impl<'a> Danger<'a> {
         let name = name.try_into().map_err(|error| Error::config(error.to_string()))?;
         let names = Names::one(name.clone());
         let named = |error: Error| error.with_lock(&names, &context.display);
+
         let mut request = ForceReleaseRequest::new(name);
         request.retain = context.settings.retain;
         let forced = one_shot::write(context, |by| context.store.force_release(&request, by));

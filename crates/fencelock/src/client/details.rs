@@ -42,11 +42,14 @@ impl Client {
     ) -> Result<DetailsView, Error> {
         let context = self.context();
         context.check_open()?;
-        let request = InspectRequest::new(parse_name(name).map_err(Error::config)?);
+        let name = parse_name(name).map_err(Error::config)?;
+        let request = InspectRequest::new(name);
         let names = Names::one(request.name.clone());
         let named = |error: Error| error.with_lock(&names, &context.display);
+
         let details = one_shot::read(context, |by| context.store.details(&request, by)).await;
-        DetailsView::of(details.map_err(named)?).ok_or_else(|| named(Error::unexpected_reply()))
+        let details = details.map_err(named)?;
+        DetailsView::of(details).ok_or_else(|| named(Error::unexpected_reply()))
     }
 
     /// Like [`Client::revoke`], but asks only the holder with this

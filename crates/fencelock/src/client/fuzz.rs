@@ -12,6 +12,7 @@ pub fn store_url(input: &[u8]) {
     if let Ok(Address::Sqlite(path)) = Address::parse(&text) {
         assert!(!path.is_empty() && text.ends_with(path));
     }
+
     let secret = "s3cret";
     if text.to_ascii_lowercase().contains(secret) {
         return;
@@ -21,6 +22,7 @@ pub fn store_url(input: &[u8]) {
             assert!(error.is_config() && !format!("{error} {error:?}").contains(secret), "{error}");
         }
     }
+
     #[cfg(feature = "postgres-no-provider")]
     for url in [
         format!("postgres://user:{secret}{text}@host/db"),
@@ -44,6 +46,7 @@ pub fn foreign_value(input: &[u8]) {
         let again = metadata::read(&written);
         assert_eq!((again.label, again.user), (fields.label, fields.user));
     }
+
     let mut holder = Holder::new(None);
     holder.metadata = stored;
     let shown = HolderView::of(&holder).to_string();

@@ -266,7 +266,8 @@ impl Client {
     {
         self.context().check_open()?;
         let name = parse_name(name).map_err(Error::config)?;
-        Ok(self.inspect_token(name).await?.0)
+        let (inspection, _) = self.inspect_token(name).await?;
+        Ok(inspection)
     }
 
     /// Inspects a lock, and also returns whether a quorum has yet to confirm its fencing token.
@@ -275,14 +276,22 @@ impl Client {
         context.check_open()?;
         let names = Names::one(name.clone());
         let named = |error: Error| error.with_lock(&names, &context.display);
+
         let request = InspectRequest::new(name);
         let seen = one_shot::read(context, |by| context.store.inspect(&request, by))
             .await
             .map_err(named)?;
-        let unknown = || named(Error::unexpected_reply());
-        let is_unconfirmed = matches!(&seen, fencelock_core::Inspection::Held(holder)
-            if holder.fence_inherited || holder.fencing_token.is_none() && holder.last_fence.is_some());
-        Ok((Inspection::of(seen).ok_or_else(unknown)?, is_unconfirmed))
+
+        let is_unconfirmed = match &seen {
+            fencelock_core::Inspection::Held(holder) => {
+                let lacks_token = holder.fencing_token.is_none() && holder.last_fence.is_some();
+                holder.fence_inherited || lacks_token
+            }
+            _ => false,
+        };
+
+        let inspection = Inspection::of(seen).ok_or_else(|| named(Error::unexpected_reply()))?;
+        Ok((inspection, is_unconfirmed))
     }
 
     /// Asks the store whether a name is locked by anyone. A foreign value counts as locked.
@@ -322,7 +331,8 @@ impl Client {
         N: TryInto<LockName>,
         N::Error: fmt::Display,
     {
-        revoke::revoke(self.context(), parse_name(name).map_err(Error::config)?).await
+        let name = parse_name(name).map_err(Error::config)?;
+        revoke::revoke(self.context(), name).await
     }
 
     /// Like [`Client::revoke`], but only if the lock still has the inspected `holder`.
@@ -448,6 +458,7 @@ impl Client {
         if context.is_forked() || !context.close() {
             return context.check_open().map_err(|closed| vec![closed]);
         }
+
         context.stalls.close();
         context.subscriptions.close();
         let unreleased = context.keeper.close(context, CLOSE_LIMIT).await;

@@ -14,17 +14,17 @@ pub(super) async fn read<'a, A>(
     let mut may_repeat = true;
     loop {
         let by = context.timeouts().single(Moment::NEVER);
-        match context.call(send(by)).await.result {
+        let error = match context.call(send(by)).await.result {
             Ok(reply) => return Ok(reply.answer),
-            Err(error)
-                if may_repeat
-                    && error.is_transient()
-                    && context.timeouts().overdue(by).is_some() =>
-            {
-                may_repeat = false;
-            }
-            Err(error) => return Err(failure(context, error, by)),
+            Err(error) => error,
+        };
+
+        let repeats =
+            may_repeat && error.is_transient() && context.timeouts().overdue(by).is_some();
+        if !repeats {
+            return Err(failure(context, error, by));
         }
+        may_repeat = false;
     }
 }
 
@@ -39,10 +39,12 @@ pub(super) async fn write<'a, A>(
 }
 
 fn failure(context: &Context, error: StoreError, by: Moment) -> Error {
-    let late = context.timeouts().overdue(by).filter(|_| error.is_transient());
+    let late = context.timeouts().overdue(by);
+    let is_transient = error.is_transient();
+
     let error = Error::from_non_acquire(error).with_store(&context.display);
     match late {
-        Some(late) => error.blocked(late),
-        None => error,
+        Some(late) if is_transient => error.blocked(late),
+        _ => error,
     }
 }

@@ -27,10 +27,14 @@ impl ClientBuilder {
         let Address::Postgres(url) = Address::parse(&self.url)? else {
             return Err(Error::new(ErrorKind::Unsupported, "only a PostgreSQL store has a table"));
         };
-        let (store, settings) = (self.postgres_store(url)?, &self.settings);
-        let by = [settings.discovery, settings.connect_timeout, settings.request_timeout]
-            .into_iter()
-            .fold(store.clock().now(), |by, span| by.saturating_add(span));
+
+        let store = self.postgres_store(url)?;
+        let now = store.clock().now();
+        let by = now
+            .saturating_add(self.settings.discovery)
+            .saturating_add(self.settings.connect_timeout)
+            .saturating_add(self.settings.request_timeout);
+
         let created = store.create_table(by).await;
         store.close().await;
         created.map_err(Error::from_non_acquire)
@@ -43,6 +47,7 @@ impl ClientBuilder {
             ));
         }
         self.refuse_redis_settings("postgres")?;
+
         let mut builder = PostgresStore::builder(url).map_err(Error::from_store)?;
         if let Some(password) = &self.password {
             builder = builder.password(password);

@@ -99,6 +99,7 @@ impl QuorumBuilder {
         let mut each = ClientBuilder::new("");
         each.settings.retry = RetryStrategy::exponential(FIRST_PAUSE, LONGEST_PAUSE);
         each.settings.retry = each.settings.retry.jitter(Jitter::Full);
+
         Self {
             urls: urls.into_iter().map(|url| url.as_ref().to_owned()).collect(),
             each,
@@ -218,12 +219,15 @@ impl QuorumBuilder {
     }
 
     fn guard(&self) -> RestartGuard {
-        let usual = match self.quarantine {
-            Some(Duration::ZERO) => RestartGuard::Off,
-            _ if !self.each.has_marker() => RestartGuard::Off,
-            _ => RestartGuard::Uptime(self.max_ttl),
-        };
-        self.guard.unwrap_or(usual)
+        if let Some(guard) = self.guard {
+            return guard;
+        }
+
+        if self.quarantine == Some(Duration::ZERO) || !self.each.has_marker() {
+            RestartGuard::Off
+        } else {
+            RestartGuard::Uptime(self.max_ttl)
+        }
     }
 
     /// Validates the settings and creates the client, without sending any request.
@@ -236,28 +240,35 @@ impl QuorumBuilder {
         let from_urls = self.urls.iter().filter_map(|url| url_limits(url).0).max();
         let node_timeout =
             self.node_timeout.or(from_urls).unwrap_or(QuorumStoreBuilder::NODE_TIMEOUT);
-        if let Some(limit) = from_urls.filter(|_| !self.each.has_request_timeout) {
+        if let Some(limit) = from_urls
+            && !self.each.has_request_timeout
+        {
             // Leave time for a second round.
             self.each.settings.request_timeout = self.each.settings.request_timeout.max(limit * 2);
         }
         self.each.settings.needs_warm_up = true;
         self.each.check()?;
+
         let mut stores: Vec<Arc<dyn Store>> = Vec::with_capacity(self.urls.len());
-        let mut same = true;
+        let mut has_memory_store = false;
         for url in &self.urls {
             #[cfg(feature = "redis-no-provider")]
             {
                 self.each.access.provider = self.providers.get(stores.len()).cloned().flatten();
             }
+
             let address = Address::parse(url)?;
-            same &= address != Address::Memory;
-            stores.push(match address {
+            has_memory_store |= address == Address::Memory;
+            let store = match address {
                 Address::Redis(url) => {
-                    self.each.clone().restart_guard(self.guard_of(url)).open_node(&address)?
+                    let node = self.each.clone().restart_guard(self.guard_of(url));
+                    node.open_node(&address)?
                 }
                 _ => self.each.open_node(&address)?,
-            });
+            };
+            stores.push(store);
         }
+
         let mut builder =
             QuorumStore::builder(stores).node_timeout(node_timeout).max_ttl(self.max_ttl);
         builder = builder.drift(self.each.settings.drift);
@@ -271,8 +282,9 @@ impl QuorumBuilder {
             builder = builder.quarantine(quarantine);
         }
         let store = builder.build().map_err(Error::from_store)?;
+
         // Clients of the same servers share an identity, but each `memory:` store is distinct.
-        let identity = same.then(|| store.to_string());
+        let identity = if has_memory_store { None } else { Some(store.to_string()) };
         Ok(Client::assemble(Arc::new(store), self.each.settings, identity.as_deref()))
     }
 }

@@ -28,8 +28,10 @@ pub(crate) async fn revoke(context: &Arc<Context>, name: LockName) -> Result<Rev
     context.check_open()?;
     let names = Names::one(name.clone());
     let named = |error: Error| error.with_lock(&names, &context.display);
+
     let request = RevokeRequest::new(name);
-    match one_shot::write(context, |by| context.store.revoke(&request, by)).await.map_err(named)? {
+    let revoked = one_shot::write(context, |by| context.store.revoke(&request, by)).await;
+    match revoked.map_err(named)? {
         fencelock_core::Revoked::Requested(holder) => {
             Ok(Revoked::Requested(HolderView::of(&holder)))
         }
@@ -56,14 +58,17 @@ pub(crate) async fn revoke_within(
         Revoked::Requested(holder) => holder,
         other => return Ok(other),
     };
+
     let names = Names::one(name.clone());
     let request = InspectRequest::new(name);
     let mut pause = FIRST_PAUSE;
+
     loop {
         let next = context.clock.now().saturating_add(pause).min(end);
         context.clock.sleep_until(next).await;
         pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
         context.check_open()?;
+
         // The last poll starts at the wait limit, so it needs its own timeout.
         let by = context.timeouts().single(Moment::NEVER);
         let response = context.call(context.store.inspect(&request, by)).await;
@@ -80,6 +85,7 @@ pub(crate) async fn revoke_within(
                 return Err(Error::from_non_acquire(error).with_lock(&names, &context.display));
             }
         };
+
         if context.clock.now() >= end {
             return match failure {
                 None => Ok(Revoked::Requested(holder)),

@@ -43,13 +43,20 @@ impl Scan {
         if self.is_done {
             return Ok(None);
         }
+
         let context = &self.context;
         context.check_open()?;
         let page = one_shot::read(context, |by| context.store.list(&self.request, by)).await?;
         self.is_done = page.next.is_none();
         self.request.cursor = page.next;
-        let locks = page.locks.into_iter();
-        Ok(Some(locks.filter_map(|(name, state)| Some((name, Inspection::of(state)?))).collect()))
+
+        let mut locks = Vec::new();
+        for (name, state) in page.locks {
+            if let Some(state) = Inspection::of(state) {
+                locks.push((name, state));
+            }
+        }
+        Ok(Some(locks))
     }
 
     /// Reads the remaining pages into a sorted list, passing its length to `progress` after each.
@@ -67,8 +74,10 @@ impl Scan {
     ) -> Result<Vec<(LockName, Inspection)>, Error> {
         let mut locks = BTreeMap::new();
         for _ in 0..MAX_PAGES {
-            locks.extend(self.next_page().await?.unwrap_or_default());
+            let page = self.next_page().await?;
+            locks.extend(page.unwrap_or_default());
             progress(locks.len());
+
             if self.is_done {
                 return Ok(locks.into_iter().collect());
             }
@@ -76,6 +85,7 @@ impl Scan {
                 break;
             }
         }
+
         let what = format!("more than {} locks match; use a longer prefix", locks.len());
         Err(Error::new(ErrorKind::Unsupported, what).with_store(&self.context.display))
     }

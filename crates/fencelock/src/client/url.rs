@@ -31,6 +31,7 @@ impl<'a> Address<'a> {
                 "the store URL has no scheme; expected one of {SCHEMES}"
             )));
         };
+
         match scheme.to_ascii_lowercase().replace("valkey", "redis").as_str() {
             // The Redis store reports any variant that it does not support.
             "redis" | "rediss" | "redis+sentinel" | "rediss+sentinel" | "redis+cluster"
@@ -40,21 +41,7 @@ impl<'a> Address<'a> {
             name if name.starts_with("postgresql+") || name.starts_with("postgres+") => {
                 Ok(Self::Postgres(url))
             }
-            "sqlite" => {
-                // Only three slashes are an absolute path; two would make the first folder a host.
-                let path = match rest.strip_prefix("//") {
-                    Some(path) if path.starts_with('/') => path,
-                    Some(_) => {
-                        let what = "invalid SQLite URL; use sqlite:path or sqlite:///absolute/path";
-                        return Err(Error::config(what));
-                    }
-                    None => rest,
-                };
-                match path {
-                    "" => Err(Error::config("the SQLite URL has no file path; use sqlite:path")),
-                    path => Ok(Self::Sqlite(path)),
-                }
-            }
+            "sqlite" => sqlite_path(rest).map(Self::Sqlite),
             "memory" if rest.is_empty() || rest == "//" => Ok(Self::Memory),
             "memory" => Err(Error::config("unexpected text after `memory:`")),
             _ if rest.starts_with("//") && scheme.bytes().all(|byte| byte.is_ascii_lowercase()) => {
@@ -68,6 +55,24 @@ impl<'a> Address<'a> {
     }
 }
 
+/// Returns the file path in the text that follows `sqlite:`.
+fn sqlite_path(rest: &str) -> Result<&str, Error> {
+    // Only three slashes are an absolute path; two would make the first folder a host.
+    let path = match rest.strip_prefix("//") {
+        Some(path) if path.starts_with('/') => path,
+        Some(_) => {
+            let what = "invalid SQLite URL; use sqlite:path or sqlite:///absolute/path";
+            return Err(Error::config(what));
+        }
+        None => rest,
+    };
+
+    if path.is_empty() {
+        return Err(Error::config("the SQLite URL has no file path; use sqlite:path"));
+    }
+    Ok(path)
+}
+
 /// Returns the URL for StackExchange.Redis's `host:port,password=...,ssl=True`, with placeholders
 /// for the credentials.
 fn connection_string_url(text: &str) -> Option<String> {
@@ -75,16 +80,26 @@ fn connection_string_url(text: &str) -> Option<String> {
     let (address, options) = text.split_once(',')?;
     let (host, port) = address.split_once(':')?;
     let port: u16 = port.parse().ok()?;
-    let option = |key| options.split(',').find_map(|option| option.trim().strip_prefix(key));
-    option("password=").or(option("ssl=")).or(option("servicename="))?;
-    let (topology, service) =
-        option("servicename=").map_or(("", ""), |_| ("+sentinel", "SERVICE/"));
-    let scheme = if option("ssl=") == Some("true") { "rediss" } else { "redis" };
-    let user = option("user=").map_or("", |_| "USER");
-    let database: u32 = option("defaultdatabase=").and_then(|it| it.parse().ok()).unwrap_or(0);
     let is_host = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
-    is_host
-        .then(|| format!("{scheme}{topology}://{user}:PASSWORD@{host}:{port}/{service}{database}"))
+    if !is_host {
+        return None;
+    }
+
+    let option = |key| options.split(',').find_map(|option| option.trim().strip_prefix(key));
+    let is_sentinel = option("servicename=").is_some();
+    let is_connection_string =
+        is_sentinel || option("password=").is_some() || option("ssl=").is_some();
+    if !is_connection_string {
+        return None;
+    }
+
+    let scheme = if option("ssl=") == Some("true") { "rediss" } else { "redis" };
+    let topology = if is_sentinel { "+sentinel" } else { "" };
+    let user = if option("user=").is_some() { "USER" } else { "" };
+    let service = if is_sentinel { "SERVICE/" } else { "" };
+    let database: u32 =
+        option("defaultdatabase=").and_then(|number| number.parse().ok()).unwrap_or(0);
+    Some(format!("{scheme}{topology}://{user}:PASSWORD@{host}:{port}/{service}{database}"))
 }
 
 #[cfg(test)]
