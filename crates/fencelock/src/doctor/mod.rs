@@ -70,17 +70,16 @@ impl Client {
         let context = self.context();
         context.check_open()?;
         Ttl::new(options.ttl).map_err(|error| Error::config(error.to_string()))?;
+
         let mut request = DiagnoseRequest::new(scratch_name(self, options.prefix)?);
         request.retain = context.settings.retain;
         let by = context.clock.now().saturating_add(DIAGNOSE_TIMEOUT);
         let mut diagnosis = context.store.diagnose(&request, by).await;
+
         // Without a connection, the trials would repeat the same error, or create a file that the
         // store declined to create.
-        let connection = |status| {
-            diagnosis.checks.iter().any(|it| it.name == Check::CONNECTION && it.status == status)
-        };
-        if !connection(Status::Fail) && (connection(Status::Ok) || !connection(Status::Unknown)) {
-            let has_failed = diagnosis.checks.iter().any(|it| it.status == Status::Fail);
+        if can_connect(&diagnosis.checks) {
+            let has_failed = diagnosis.checks.iter().any(|check| check.status == Status::Fail);
             for mut check in trial::run(self, &request.scratch, options.ttl).await {
                 if has_failed && check.fix.as_deref() == Some(trial::REPAIR) {
                     check.fix = Some("start with the failed checks above".to_owned());
@@ -88,18 +87,34 @@ impl Client {
                 diagnosis.checks.push(check);
             }
         }
+
         Ok(Report::new(diagnosis, self.capabilities().fencing))
     }
 }
 
+/// Returns `false` if a connection check failed, or if one was inconclusive and none passed.
+fn can_connect(checks: &[Check]) -> bool {
+    let has_status = |status| {
+        checks.iter().any(|check| check.name == Check::CONNECTION && check.status == status)
+    };
+
+    if has_status(Status::Fail) {
+        return false;
+    }
+    has_status(Status::Ok) || !has_status(Status::Unknown)
+}
+
 fn scratch_name(client: &Client, mut name: Vec<u8>) -> Result<LockName, Error> {
-    let can = client.capabilities();
+    let capabilities = client.capabilities();
     name.extend(b"fencelock-doctor");
+
     // Other libraries' counters never expire, so a random name would leak a key on every run.
-    let leaves_key = can.dialect != "native" && (can.fencing || !can.modes.exclusive);
+    let has_counter = capabilities.fencing || !capabilities.modes.exclusive;
+    let leaves_key = capabilities.dialect != "native" && has_counter;
     if !leaves_key {
         name.push(b'-');
         name.extend(&rt::fresh_token().to_hex()[..8]);
     }
+
     LockName::new(name).map_err(|error| Error::config(format!("invalid scratch name: {error}")))
 }

@@ -22,18 +22,23 @@ pub struct Report {
 impl Report {
     pub(super) fn new(diagnosis: Diagnosis, has_fencing: bool) -> Self {
         let Diagnosis { checks, condition, .. } = diagnosis;
-        let fencing = match has_fencing {
-            true => "check fencing tokens to reject a stale holder's writes",
-            false => "this dialect has no fencing tokens to reject a stale holder's writes",
+        let has_failed = checks.iter().any(|check| check.status == Status::Fail);
+        let is_untested =
+            checks.iter().any(|check| check.name == "version" && check.status == Status::Warn);
+
+        let fencing = if has_fencing {
+            "check fencing tokens to reject a stale holder's writes"
+        } else {
+            "this dialect has no fencing tokens to reject a stale holder's writes"
         };
-        let is_untested = checks.iter().any(|it| it.name == "version" && it.status == Status::Warn);
-        let guarantee = match checks.iter().any(|check| check.status == Status::Fail) {
-            true => "This set-up gives no guarantee until the failed checks are fixed.".to_owned(),
-            false if is_untested => {
-                "This set-up gives no guarantee, because a server is not supported.".to_owned()
-            }
-            false => format!("Locks are exclusive {condition}; {fencing}."),
+        let guarantee = if has_failed {
+            "This set-up gives no guarantee until the failed checks are fixed.".to_owned()
+        } else if is_untested {
+            "This set-up gives no guarantee, because a server is not supported.".to_owned()
+        } else {
+            format!("Locks are exclusive {condition}; {fencing}.")
         };
+
         Self { checks, guarantee }
     }
 

@@ -16,18 +16,21 @@ pub(super) async fn run(client: &Client, name: &LockName, ttl: Duration) -> [Che
         Ok(check) => return [round_trip(client, name, ttl).await, check],
         Err(check) => check,
     };
+
     if let Ok(tagged) = LockName::new([name.as_bytes(), b"{tag}"].concat())
         && let Ok(mut check) = lock(client, &tagged, ttl).await
     {
         check.detail += "; lock names need a hash tag in this set-up";
         return [round_trip(client, &tagged, ttl).await, check];
     }
+
     [round_trip(client, name, ttl).await, untagged]
 }
 
 /// Compares the median of five reads with the TTL.
 async fn round_trip(client: &Client, name: &LockName, ttl: Duration) -> Check {
     const NAME: &str = "round-trip";
+
     let clock = client.clock();
     let mut samples = [Duration::ZERO; 5];
     for sample in &mut samples {
@@ -37,10 +40,12 @@ async fn round_trip(client: &Client, name: &LockName, ttl: Duration) -> Check {
         }
         *sample = clock.now().saturating_since(sent);
     }
+
     samples.sort_unstable();
     let median = samples[samples.len() / 2];
     let detail = format!("{median:.1?} with a TTL of {ttl:?}");
     let fix = format!("use --ttl {}s or more, or a closer store", (median * 20).as_secs() + 1);
+
     if median > ttl / 3 {
         Check::fail(NAME, detail + ", which exceeds the renewal interval", fix)
     } else if median > ttl / 10 {
@@ -53,6 +58,7 @@ async fn round_trip(client: &Client, name: &LockName, ttl: Duration) -> Check {
 /// Acquires, renews and releases the scratch lock. Returns `Err` if the name may be at fault.
 async fn lock(client: &Client, name: &LockName, ttl: Duration) -> Result<Check, Check> {
     const NAME: &str = "lock";
+
     let modes = client.capabilities().modes;
     let mut mutex = client.mutex(name).ttl(ttl);
     if !modes.exclusive {
@@ -65,6 +71,7 @@ async fn lock(client: &Client, name: &LockName, ttl: Duration) -> Result<Check, 
         }
         mutex = client.semaphore(name, 1).permits(1).ttl(ttl);
     }
+
     let guard = match mutex.try_lock().await.map(|attempt| attempt.granted()) {
         Ok(Some(guard)) => guard,
         Ok(None) => return Ok(Check::unknown(NAME, format!("{name} is in use"), "try again")),
@@ -76,8 +83,10 @@ async fn lock(client: &Client, name: &LockName, ttl: Duration) -> Result<Check, 
             };
         }
     };
+
     let renewed = guard.renew(ttl).await;
-    Ok(match (renewed, guard.try_release().await) {
+    let released = guard.try_release().await;
+    Ok(match (renewed, released) {
         (Err(error), _) => Check::fail(NAME, format!("renewal failed: {error}"), REPAIR),
         (_, Err(error)) => Check::fail(NAME, format!("release failed: {error}"), REPAIR),
         (_, Ok(Released::Held)) => {

@@ -6,12 +6,15 @@
 
 use std::{
     panic::{self, AssertUnwindSafe},
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::Duration,
 };
 
 use fencelock_core::{ClockStep, LossReason, Moment};
-use fencelock_store::{Clock, rt};
+use fencelock_store::{
+    Clock,
+    rt::{self, IgnorePoison},
+};
 use metrics::{
     Gauge, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
@@ -89,11 +92,11 @@ impl MeterCell {
     }
 
     pub(crate) fn set(&self, meter: Meter) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = meter;
+        *self.0.lock().ignore_poison() = meter;
     }
 
     pub(crate) fn get(&self) -> Meter {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock().ignore_poison()
     }
 }
 
@@ -118,6 +121,7 @@ impl Timer {
         if self.process.is_another() {
             return;
         }
+
         let Meter { class, store } = self.meter;
         let span = self.clock.now().saturating_since(self.began);
         quietly(|| {
@@ -138,6 +142,7 @@ impl Waiting {
     pub(crate) fn begin(meter: Meter) -> Self {
         let Meter { class, store } = meter;
         quietly(|| counter!(CONTENDED, "class" => class, "store" => store).increment(1));
+
         let raised = quietly(|| {
             let gauge = gauge!(WAITERS, "class" => class, "store" => store);
             gauge.increment(1.0);
@@ -149,7 +154,8 @@ impl Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        if let Some(gauge) = self.gauge.take().filter(|_| !self.process.is_another()) {
+        let Some(gauge) = self.gauge.take() else { return };
+        if !self.process.is_another() {
             quietly(|| gauge.decrement(1.0));
         }
     }
