@@ -64,17 +64,20 @@ impl DetailsView {
 
     pub(crate) fn of(details: Details) -> Option<Self> {
         let state = Inspection::of(details.state)?;
+
         let mut shares = Vec::new();
         if let Inspection::Held(newest) = &state
             && let Some(sharing) = &newest.sharing
         {
             let has_fence = sharing.owner.is_some();
             shares.extend(details.shares.iter().map(|share| HolderView::one(share, has_fence)));
-            for (share, known) in shares.iter_mut().zip([newest].into_iter().chain(&sharing.others))
-            {
+
+            let inspected = std::iter::once(newest).chain(&sharing.others);
+            for (share, known) in shares.iter_mut().zip(inspected) {
                 share.token_hash.clone_from(&known.token_hash);
             }
         }
+
         let (limit_kind, limit) = details.limit.unzip();
         let waiters = details.waiters.iter().map(WaiterView::of).collect();
         Some(Self { state, shares, waiters, waiting: details.waiting, limit, limit_kind })
@@ -83,11 +86,14 @@ impl DetailsView {
 
 impl WaiterView {
     fn of(waiter: &Waiter) -> Self {
-        let (fields, mode) = (metadata::read(&waiter.metadata), &waiter.mode);
+        let fields = metadata::read(&waiter.metadata);
+        let mode = &waiter.mode;
+        let permits = if mode.kind() == Kind::Semaphore { Some(mode.weight()) } else { None };
+
         Self {
             kind: mode.kind(),
             shared: !matches!(mode, Mode::Exclusive | Mode::Owned(_)),
-            permits: (mode.kind() == Kind::Semaphore).then(|| mode.weight()),
+            permits,
             several_names: waiter.is_set,
             host: fields.host,
             pid: fields.pid,

@@ -132,6 +132,7 @@ impl Error {
             (_, Outcome::Unknown) => ErrorKind::Unknown,
             (_, Outcome::NotDone) => ErrorKind::Internal,
         };
+
         let mut mapped = Self::new(kind, error.message());
         error.set_quoted(true);
         mapped.0.source = Some(Arc::new(error));
@@ -160,6 +161,7 @@ impl Error {
             Some(held) => format!("lost after {}: {reason}", rounded(held)),
             None => format!("not held by this token: {reason}"),
         };
+
         let mut error = Self::new(ErrorKind::Lost, what);
         error.0.loss = Some(reason);
         error
@@ -191,11 +193,13 @@ impl Error {
             }
             _ => ("steps", "use the same count in all clients, or choose another name"),
         };
+
         let own = requested.limit().unwrap_or_default();
         let mut what = format!("configured with {own} {of}, but the stored limit is {kept}");
         if requested.weight() > kept {
             what += &format!(", so {} cannot be granted", requested.weight());
         }
+
         let mut error = Self::config(what).with_hint(hint);
         error.0.stored_limit = Some(kept);
         error
@@ -217,10 +221,12 @@ impl Error {
              at least {}",
             rounded(late)
         );
+
         // The new message no longer includes the store's.
         if let Some(source) = self.0.source.as_mut().and_then(Arc::get_mut) {
             source.set_quoted(false);
         }
+
         self.with_hint(
             "move blocking work off the async runtime, for example with `spawn_blocking`",
         )
@@ -334,7 +340,9 @@ impl Error {
     pub fn summary(&self) -> String {
         let Inner { what, names, store, .. } = &*self.0;
         // Store errors often include the address already.
-        match (names, store.as_ref().filter(|store| !mentions(what, store))) {
+        let store = store.as_ref().filter(|store| !mentions(what, store));
+
+        match (names, store) {
             (Some(names), Some(store)) => format!("{} in {store}: {what}", shown(names)),
             (Some(names), None) => format!("{}: {what}", shown(names)),
             (None, Some(store)) => format!("{store}: {what}"),
@@ -405,8 +413,14 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.summary())?;
-        let hint = self.0.hint.or_else(|| hint(self.0.kind));
-        self.init_advice().into_iter().chain(hint).try_for_each(|advice| write!(f, "; {advice}"))
+
+        if let Some(advice) = self.init_advice() {
+            write!(f, "; {advice}")?;
+        }
+        if let Some(hint) = self.0.hint.or_else(|| hint(self.0.kind)) {
+            write!(f, "; {hint}")?;
+        }
+        Ok(())
     }
 }
 
@@ -437,7 +451,8 @@ pub(crate) fn shown(names: &Names) -> String {
 /// Formats a duration with at most millisecond precision.
 pub(crate) fn rounded(span: Duration) -> String {
     if span < Duration::from_secs(10) {
-        format!("{:?}", Duration::from_millis(u64::try_from(span.as_millis()).unwrap_or(u64::MAX)))
+        let millis = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+        format!("{:?}", Duration::from_millis(millis))
     } else {
         format!("{}s", span.as_secs())
     }
@@ -445,9 +460,14 @@ pub(crate) fn rounded(span: Duration) -> String {
 
 /// Returns whether `message` names `store`: by its first word, or by the URL of every node.
 fn mentions(message: &str, store: &str) -> bool {
+    let first_word = store.split(' ').next().unwrap_or_default();
+    if message.contains(first_word) {
+        return true;
+    }
+
     let mut urls = store.split(' ').filter(|word| word.contains("://")).peekable();
-    message.contains(store.split(' ').next().unwrap_or_default())
-        || urls.peek().is_some() && urls.all(|url| message.contains(url))
+    let has_urls = urls.peek().is_some();
+    has_urls && urls.all(|url| message.contains(url))
 }
 
 impl fmt::Debug for Error {

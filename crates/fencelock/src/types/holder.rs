@@ -95,21 +95,29 @@ impl HolderView {
     pub(crate) fn of(holder: &Holder) -> Self {
         // Re-entrant holds share a fencing token. Other shared holders have only numbers.
         let sharing = holder.sharing.as_ref();
-        Self::one(holder, sharing.is_none_or(|sharing| sharing.owner.is_some()))
+        let has_fence = sharing.is_none_or(|sharing| sharing.owner.is_some());
+        Self::one(holder, has_fence)
     }
 
     pub(super) fn one(holder: &Holder, has_fence: bool) -> Self {
         let fields = metadata::read(&holder.metadata);
+        let permits = match holder.kind {
+            Kind::Semaphore => Some(fields.permits.unwrap_or(1)),
+            _ => None,
+        };
+        let since = if holder.reserved { None } else { holder.fencing_token.and_then(since) };
+        let fencing_token = if has_fence { holder.fencing_token } else { None };
+
         Self {
             kind: holder.kind,
             host: fields.host,
             pid: fields.pid,
-            permits: (holder.kind == Kind::Semaphore).then(|| fields.permits.unwrap_or(1)),
+            permits,
             label: fields.label,
-            since: holder.fencing_token.filter(|_| !holder.reserved).and_then(since),
+            since,
             metadata: fields.user,
             token_hash: holder.proof.as_ref().map(|proof| hash(proof.reveal())),
-            fencing_token: holder.fencing_token.filter(|_| has_fence),
+            fencing_token,
             number: holder.fencing_token.map(FencingToken::as_u64),
             remaining: holder.remaining,
             waiting: holder.waiting,
@@ -125,6 +133,7 @@ impl HolderView {
         let none = SharingView::default();
         let SharingView { used, limit, .. } = self.sharing.as_deref().unwrap_or(&none);
         let limit = limit.unwrap_or_default();
+
         match self.kind {
             Kind::Semaphore => {
                 format!("{used} of {limit} permits are held, most recently by {self}")
@@ -141,9 +150,12 @@ impl HolderView {
 /// ahead after a floor, or after more than one grant per microsecond.
 fn since(token: FencingToken) -> Option<SystemTime> {
     const YEAR_2020_MICROS: u64 = 1_577_836_800_000_000;
+
     let micros = token.as_u64();
-    let time = SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros))?;
-    (micros >= YEAR_2020_MICROS).then_some(time)
+    if micros < YEAR_2020_MICROS {
+        return None;
+    }
+    SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros))
 }
 
 /// Returns the first 8 bytes of the proof's SHA-256 in hexadecimal, which identify a grant without
@@ -157,11 +169,13 @@ impl fmt::Display for HolderView {
         if !self.kind.is_held() {
             return f.write_str(&self.situation());
         }
+
         match (&self.label, &self.host, self.pid) {
             (Some(label), ..) => write!(f, "{}", display_safe(label))?,
             (None, None, None) => write!(f, "an unknown holder")?,
             _ => {}
         }
+
         let space = if self.label.is_some() { " " } else { "" };
         match (&self.host, self.pid) {
             (Some(host), Some(pid)) => write!(f, "{space}process {pid} on {}", display_safe(host))?,
@@ -169,10 +183,13 @@ impl fmt::Display for HolderView {
             (None, Some(pid)) => write!(f, "{space}process {pid}")?,
             (None, None) => {}
         }
-        match self.sharing.as_ref().map_or(1, |sharing| sharing.holders) {
-            0 | 1 => {}
-            holders => write!(f, " (and {} more)", holders - 1)?,
+
+        if let Some(sharing) = &self.sharing
+            && sharing.holders > 1
+        {
+            write!(f, " (and {} more)", sharing.holders - 1)?;
         }
+
         let now = SystemTime::UNIX_EPOCH + Duration::from_micros(rt::wall_now().as_micros());
         if let Some(age) = self.since.and_then(|since| now.duration_since(since).ok()) {
             write!(f, " for {}", rounded(age))?;

@@ -12,7 +12,9 @@ pub(crate) fn checked(mode: Mode) -> Result<Mode, String> {
 
 /// Returns the message for a mode that is out of range.
 pub(crate) fn refusal(mode: &Mode) -> String {
-    let (most_permits, most) = (Mode::MAX_LIMIT, Mode::MAX_PARTIES);
+    let most_permits = Mode::MAX_LIMIT;
+    let most = Mode::MAX_PARTIES;
+
     match mode {
         Mode::Permits { limit, .. } if !(1..=most_permits).contains(limit) => {
             format!("a semaphore must have 1 to {most_permits} permits, not {limit}")

@@ -57,6 +57,7 @@ pub(crate) fn write(
     if let Some(label) = label {
         line(&mut text, "!label", label);
     }
+
     for (key, value) in user {
         if key.is_empty() || key.starts_with('!') {
             let what =
@@ -65,6 +66,7 @@ pub(crate) fn write(
         }
         line(&mut text, key, value);
     }
+
     checked(text)
 }
 
@@ -138,6 +140,7 @@ pub(crate) fn read(metadata: &Metadata) -> Fields {
             Some(at) => (decode(&line[..at]), decode(&line[at + 1..])),
             None => (decode(line), String::new()),
         };
+
         match key.as_str() {
             "!host" => fields.host = Some(value),
             "!pid" => fields.pid = value.parse().ok(),
@@ -160,12 +163,16 @@ fn decode_bytes(part: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(part.len());
     let mut rest = part;
     while let Some((&first, after)) = rest.split_first() {
-        let escaped = match (first, after) {
-            (b'%', [high, low, ..]) => digit(*high).zip(digit(*low)).map(|(h, l)| h << 4 | l),
-            _ => None,
-        };
-        bytes.push(escaped.unwrap_or(first));
-        rest = if escaped.is_some() { &after[2..] } else { after };
+        if let [b'%', high, low, after_escape @ ..] = rest
+            && let Some(high) = digit(*high)
+            && let Some(low) = digit(*low)
+        {
+            bytes.push(high << 4 | low);
+            rest = after_escape;
+        } else {
+            bytes.push(first);
+            rest = after;
+        }
     }
     bytes
 }

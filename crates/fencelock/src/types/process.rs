@@ -5,7 +5,10 @@ use fencelock_core::ProcessId;
 pub(crate) fn host_name() -> Option<String> {
     let name = rustix::system::uname();
     let name = name.nodename().to_string_lossy();
-    (!name.is_empty()).then(|| name.chars().take(LONGEST_HOST_NAME).collect())
+    if name.is_empty() {
+        return None;
+    }
+    Some(name.chars().take(LONGEST_HOST_NAME).collect())
 }
 
 /// The POSIX maximum, which fits the 1 KiB metadata limit.

@@ -76,7 +76,10 @@ impl Ticket {
         let names: Vec<String> = self.names.iter().map(|name| hex(name.as_bytes())).collect();
         let fencing_token = self.fencing_token.map_or(0, FencingToken::as_u64);
         let ttl = self.ttl.as_millis();
-        let (version, names, token) = (self.version(), names.join(","), self.token.reveal());
+        let version = self.version();
+        let names = names.join(",");
+        let token = self.token.reveal();
+
         let text = format!("{PREFIX}{version}:{names}:{token}:{ttl}:{fencing_token}");
         match &self.value {
             Some(value) => format!("{text}:{}", hex(value.reveal())),
@@ -97,7 +100,11 @@ fn parse_name(hex: &str) -> Option<LockName> {
 }
 
 fn parse_value(hex: &str) -> Option<Arc<Proof>> {
-    unhex(hex).filter(|bytes| !bytes.is_empty()).map(|bytes| Arc::new(Proof::new(bytes)))
+    let bytes = unhex(hex)?;
+    if bytes.is_empty() {
+        return None;
+    }
+    Some(Arc::new(Proof::new(bytes)))
 }
 
 fn unhex(text: &str) -> Option<Vec<u8>> {
@@ -121,18 +128,25 @@ fn parse(text: &str) -> Option<Ticket> {
     let version = fields.next()?.strip_prefix(PREFIX)?;
     let names: Option<Vec<LockName>> = fields.next()?.split(',').map(parse_name).collect();
     let names = Names::new(names?).ok()?;
+
     let token = fields.next()?.parse().ok()?;
-    let ttl = Ttl::from_millis(fields.next()?.parse().ok()?).ok()?;
+    let ttl_millis = fields.next()?.parse().ok()?;
+    let ttl = Ttl::from_millis(ttl_millis).ok()?;
     let fencing_token = match fields.next()?.parse().ok()? {
         0 => None,
         number => Some(FencingToken::new(number).ok()?),
     };
+
     let value = match version {
         "1" => None,
         "2" => Some(parse_value(fields.next()?)?),
         _ => return None,
     };
-    fields.next().is_none().then_some(Ticket { names, token, ttl, fencing_token, value })
+
+    if fields.next().is_some() {
+        return None;
+    }
+    Some(Ticket { names, token, ttl, fencing_token, value })
 }
 
 impl fmt::Display for Ticket {

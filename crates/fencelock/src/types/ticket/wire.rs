@@ -39,13 +39,16 @@ impl Serialize for Ticket {
         if !serializer.is_human_readable() {
             return serializer.serialize_str(&self.to_text());
         }
-        let (mut names, mut names_hex) = (Vec::new(), Vec::new());
+
+        let mut names = Vec::new();
+        let mut names_hex = Vec::new();
         for name in &self.names {
             match str::from_utf8(name.as_bytes()) {
                 Ok(text) => names.push(text.to_owned()),
                 Err(_) => names_hex.push(hex(name.as_bytes())),
             }
         }
+
         let map = Map {
             version: self.version(),
             value_hex: self.value.as_ref().map(|value| hex(value.reveal())),
@@ -89,10 +92,12 @@ fn read(map: Map) -> Result<Ticket, String> {
         names.push(parse_name(text).ok_or("invalid name in `names_hex`")?);
     }
     let names = Names::new(names).map_err(|error| format!("invalid names: {error}"))?;
+
     let token = map.token.parse().map_err(|_| "`token` is not 32 hexadecimal digits")?;
     let ttl = Ttl::from_millis(map.ttl_ms).map_err(|error| format!("`ttl_ms`: {error}"))?;
     let fencing_token = map.fencing_token.map(FencingToken::new).transpose();
     let fencing_token = fencing_token.map_err(|error| format!("`fencing_token`: {error}"))?;
+
     let value = match (map.version, map.value_hex) {
         (1, None) => None,
         (2, Some(text)) => Some(parse_value(&text).ok_or("`value_hex` is not hexadecimal")?),
