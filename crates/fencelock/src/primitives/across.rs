@@ -84,7 +84,8 @@ impl AcrossSlots {
     pub async fn lock(&self) -> Result<AcrossGuard, Error> {
         let wait = self.mutex.options.wait;
         let end = end_of(self.context().clock.now(), wait);
-        self.joined(self.with_parts(|parts| lock_all(parts, wait)).await?, end).await
+        let taken = self.with_parts(|parts| lock_all(parts, wait)).await?;
+        self.joined(taken, end).await
     }
 
     /// Makes one attempt to acquire all names.
@@ -145,6 +146,7 @@ impl AcrossSlots {
     {
         let guard = self.lock().await?;
         running.granted(guard.fencing_token);
+
         let held = guard.held();
         let work = || work(held.clone());
         let done = scope::scoped(guard.begin_work(), work, || held.loss(), held.lost()).await;
@@ -182,24 +184,28 @@ impl AcrossSlots {
         let names = self.mutex.options.names.clone().map_err(Error::config)?;
         context.check_open()?;
         scope::check_nesting(context, &names)?;
-        let part = |names: Names| {
-            let mut part = self.mutex.clone();
-            part.options.names = Ok(names);
-            // A local hand-off would separate this lease from the other parts.
-            if part.options.order == Order::Turns {
-                part.options.order = Order::OwnLease;
-            }
-            part
-        };
-        let parts: Vec<_> = context.store.parts(&names).into_iter().map(part).collect();
-        let can = context.store.capabilities();
-        if parts.len() > 1 && can.fencing && !can.writes_fences {
+
+        let parts: Vec<_> =
+            context.store.parts(&names).into_iter().map(|names| self.part(names)).collect();
+
+        let capabilities = context.store.capabilities();
+        if parts.len() > 1 && capabilities.fencing && !capabilities.writes_fences {
             let what = "this dialect cannot issue one fencing token for names in several slots";
-            return Err(
-                Error::new(ErrorKind::Unsupported, what).with_lock(&names, &context.display)
-            );
+            let error = Error::new(ErrorKind::Unsupported, what);
+            return Err(error.with_lock(&names, &context.display));
         }
         Ok(parts)
+    }
+
+    fn part(&self, names: Names) -> Mutex {
+        let mut part = self.mutex.clone();
+        part.options.names = Ok(names);
+
+        // A local hand-off would separate this lease from the other parts.
+        if part.options.order == Order::Turns {
+            part.options.order = Order::OwnLease;
+        }
+        part
     }
 
     /// Combines the parts into one grant. On an error, all are released.
@@ -207,10 +213,15 @@ impl AcrossSlots {
         let names = self.mutex.options.names.clone().map_err(Error::config)?;
         let store = Arc::clone(&self.context().display);
         let mut set = AcrossGuard { names, store, taken, fencing_token: None };
+
         set.fencing_token = set.guards().iter().filter_map(Guard::fencing_token).max();
-        if let Some(largest) = set.fencing_token.filter(|_| set.guards().len() > 1) {
-            set.fencing_token = Some(raise_all(set.guards(), largest, end).await?);
+        if set.guards().len() > 1
+            && let Some(largest) = set.fencing_token
+        {
+            let agreed = raise_all(set.guards(), largest, end).await?;
+            set.fencing_token = Some(agreed);
         }
+
         set.taken.commit()?;
         Ok(set)
     }
@@ -224,22 +235,27 @@ async fn raise_all(
 ) -> Result<FencingToken, Error> {
     /// A record exceeds its grant only through this process's writes, which each round discovers.
     const ROUNDS_MAX: usize = 4;
+
     for _ in 0..ROUNDS_MAX {
         let mut ahead = None;
-        for guard in guards.iter().filter(|guard| guard.fencing_token() != Some(largest)) {
-            ahead = ahead.max(raise(guard, largest, end).await?);
-        }
-        match ahead {
-            None => return Ok(largest),
-            Some(behind) => {
-                // The set's token must exceed that record too.
-                let above = FencingToken::new(behind.as_u64() + 1);
-                let exhausted =
-                    |_| Error::new(ErrorKind::FenceAhead, "the fencing tokens are exhausted");
-                largest = above.map_err(exhausted)?;
+        for guard in guards {
+            if guard.fencing_token() != Some(largest) {
+                let record = raise(guard, largest, end).await?;
+                ahead = ahead.max(record);
             }
         }
+
+        let Some(record) = ahead else {
+            return Ok(largest);
+        };
+
+        // The set's token must exceed that record too.
+        let Ok(above) = FencingToken::new(record.as_u64() + 1) else {
+            return Err(Error::new(ErrorKind::FenceAhead, "the fencing tokens are exhausted"));
+        };
+        largest = above;
     }
+
     let what = "could not agree on one fencing token for all slots";
     Err(Error::new(ErrorKind::Internal, what))
 }
@@ -254,8 +270,10 @@ async fn raise(
     let named = |error: Error| error.with_lock(guard.names(), &context.display);
     let request = RaiseFenceRequest::new(guard.names().clone(), guard.cell().info.token, to);
     let mut failures = Failures::default();
+
     loop {
         guard.check_live()?;
+
         let timeouts = context.timeouts();
         let cutoff = match end {
             Moment::START => Moment::NEVER,
@@ -263,6 +281,7 @@ async fn raise(
         };
         let by = timeouts.repeatable(guard.deadline().min(cutoff));
         let response = context.call(context.store.raise_fence(&request, by)).await;
+
         match response.result.map(|reply| reply.answer) {
             Ok(Raised::Raised) => return Ok(None),
             Ok(Raised::Behind(record)) => return Ok(Some(record)),
@@ -283,10 +302,8 @@ async fn raise(
             Err(error) if error.is_transient() => {
                 // Renewals keep moving the deadline, so apply the wait limit too.
                 let next = failures.retry_at(context.clock.now(), guard.deadline().min(end));
-                context
-                    .clock
-                    .sleep_until(next.ok_or_else(|| named(Error::from_store(error)))?)
-                    .await;
+                let next = next.ok_or_else(|| named(Error::from_store(error)))?;
+                context.clock.sleep_until(next).await;
             }
             Err(error) => return Err(named(Error::from_store(error))),
         }
@@ -335,11 +352,14 @@ impl AcrossGuard {
 
     /// Releases the lock after scoped work, failing if it was lost.
     pub(crate) async fn finish<T>(self, output: T) -> Result<T, Error> {
-        let (held, age) = (self.held(), self.age());
+        let held = self.held();
+        let age = self.age();
         if let Some(reason) = held.loss() {
             return Err(held.error(reason, age));
         }
-        check_released(self.release().await, &held.parts, |reason| held.error(reason, age)).await?;
+
+        let released = self.release().await;
+        check_released(released, &held.parts, |reason| held.error(reason, age)).await?;
         Ok(output)
     }
 

@@ -93,6 +93,7 @@ impl Barrier {
         let mutex = self.mutex();
         let plan = mutex.plan()?;
         let guard = mutex.granted(&plan).await?;
+
         // Waiters receive half the TTL, and the last party all of it. The store repeats that if its
         // first reply is lost.
         let granted = guard.cell().remaining_at_grant();
@@ -108,7 +109,8 @@ impl Barrier {
 
     fn mutex(&self) -> Mutex {
         let mode = limits::checked(Mode::Meeting { parties: self.parties });
-        self.base.clone().ttl(self.base.options.ttl.max(Self::DEFAULT_TTL)).in_mode(mode)
+        let ttl = self.base.options.ttl.max(Self::DEFAULT_TTL);
+        self.base.clone().ttl(ttl).in_mode(mode)
     }
 }
 

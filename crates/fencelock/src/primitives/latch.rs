@@ -93,12 +93,16 @@ impl Latch {
         if !context.store.capabilities().modes.latch_set_up {
             return Ok(false);
         }
-        let (name, display) = (plan.names().first(), &context.display);
-        let named = |error: Error| error.with_lock(plan.names(), display);
+
+        let name = plan.names().first();
+        let display = &context.display;
         let request = SetLimitRequest::new(name.clone(), self.count);
         let by = context.timeouts().single(Moment::NEVER);
         let response = context.call(context.store.set_limit(&request, by)).await;
-        match response.result.map_err(|error| named(Error::from_non_acquire(error)))?.answer {
+
+        let named = |error: Error| error.with_lock(plan.names(), display);
+        let reply = response.result.map_err(|error| named(Error::from_non_acquire(error)))?;
+        match reply.answer {
             LimitSet::Set { before, .. } => Ok(before.is_none()),
             LimitSet::Foreign(kind) => Err(named(Error::foreign(name, &kind, plan.mode()))),
             _ => Err(named(Error::unexpected_reply())),
@@ -191,6 +195,7 @@ impl Latch {
         let mutex = self.mutex(|count| Mode::Opening { count });
         let plan = mutex.plan()?;
         let guard = mutex.granted(&plan).await?;
+
         if guard.cell().info.stray.is_none() {
             guard.abandon();
         }
@@ -212,31 +217,34 @@ impl Latch {
     pub async fn remaining(&self) -> Result<u32, Error> {
         let mutex = self.mutex(|count| Mode::Opening { count });
         let plan = mutex.plan()?;
-        let named = |error: Error| error.with_lock(plan.names(), &mutex.context().display);
         let name = plan.names().first();
+        let named = |error: Error| error.with_lock(plan.names(), &mutex.context().display);
         let foreign = |kind: &ForeignKind| named(Error::foreign(name, kind, plan.mode()));
         let is_set_up = mutex.context().store.capabilities().modes.latch_set_up;
-        match mutex.client().inspect(name.clone()).await? {
-            Inspection::Held(holder) if holder.kind != Kind::Latch => {
-                Err(foreign(&ForeignKind::Kind(holder.kind.as_str().into())))
-            }
-            Inspection::Held(holder) => {
-                let sharing = holder.sharing.unwrap_or_default();
-                if is_set_up {
-                    // This dialect does not store the original count.
-                    return Ok(sharing.limit.unwrap_or_default().saturating_sub(sharing.used));
-                }
-                match sharing.limit {
-                    Some(kept) if kept != self.count => {
-                        Err(named(Error::limit_differs(plan.mode(), kept)))
-                    }
-                    _ => Ok(self.count.saturating_sub(sharing.used)),
-                }
-            }
-            Inspection::Foreign(kind) => Err(foreign(&kind)),
-            Inspection::Free { .. } if is_set_up => Ok(0),
-            Inspection::Free { .. } => Ok(self.count),
+
+        let holder = match mutex.client().inspect(name.clone()).await? {
+            Inspection::Held(holder) => holder,
+            Inspection::Foreign(kind) => return Err(foreign(&kind)),
+            Inspection::Free { .. } if is_set_up => return Ok(0),
+            Inspection::Free { .. } => return Ok(self.count),
+        };
+        if holder.kind != Kind::Latch {
+            let kind = ForeignKind::Kind(holder.kind.as_str().into());
+            return Err(foreign(&kind));
         }
+
+        let sharing = holder.sharing.unwrap_or_default();
+        if is_set_up {
+            // This dialect does not store the original count.
+            return Ok(sharing.limit.unwrap_or_default().saturating_sub(sharing.used));
+        }
+
+        if let Some(kept) = sharing.limit
+            && kept != self.count
+        {
+            return Err(named(Error::limit_differs(plan.mode(), kept)));
+        }
+        Ok(self.count.saturating_sub(sharing.used))
     }
 
     /// Returns the count that this handle was created with.
@@ -252,6 +260,7 @@ impl Latch {
             // A step never waits for other clients, so it does not queue.
             mutex.options.retry = Some(RetryStrategy::default());
         }
+
         let plan = mutex.plan()?.with_token(token);
         match mutex.granted(&plan).await {
             Ok(guard) => {
@@ -259,8 +268,8 @@ impl Latch {
                 Ok(())
             }
             Err(error) if error.is_unknown() => {
-                Err(error
-                    .with_hint("the step may have counted; use `count_down_as` to retry safely"))
+                let hint = "the step may have counted; use `count_down_as` to retry safely";
+                Err(error.with_hint(hint))
             }
             Err(error) => Err(error),
         }

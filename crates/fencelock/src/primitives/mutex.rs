@@ -423,7 +423,8 @@ impl Mutex {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn is_locked(&self) -> Result<bool, Error> {
-        for name in &self.options.names.clone().map_err(Error::config)? {
+        let names = self.options.names.clone().map_err(Error::config)?;
+        for name in &names {
             if self.client.is_locked(name).await? {
                 return Ok(true);
             }
@@ -485,6 +486,7 @@ impl Mutex {
             running.granted(guard.own_fence());
             scope::run(guard, work).await
         };
+
         let result = running.span().within(work).await;
         running.ended(result)
     }

@@ -174,13 +174,16 @@ impl Reentrant {
     pub async fn hold_count(&self) -> Result<u32, Error> {
         let owner = self.owner.clone().map_err(Error::config)?;
         let names = self.base.options.names.clone().map_err(Error::config)?;
-        Ok(match self.base.client().inspect(names.first().clone()).await? {
-            Inspection::Held(holder) => {
-                let own = holder.sharing.filter(|sharing| sharing.owner == Some(owner));
-                own.map_or(0, |sharing| sharing.holders)
-            }
-            _ => 0,
-        })
+
+        let inspection = self.base.client().inspect(names.first().clone()).await?;
+        let Inspection::Held(holder) = inspection else {
+            return Ok(0);
+        };
+
+        match holder.sharing {
+            Some(sharing) if sharing.owner == Some(owner) => Ok(sharing.holders),
+            _ => Ok(0),
+        }
     }
 
     pub(crate) fn mutex(&self) -> Mutex {

@@ -25,14 +25,16 @@ impl RunSpan {
 
     /// Starts a span that lists all names, and each store once.
     pub(crate) fn of_all<'m>(mutexes: impl Iterator<Item = &'m Mutex>) -> Self {
-        let (mut names, mut stores) = (BTreeSet::new(), BTreeSet::new());
+        let mut names = BTreeSet::new();
+        let mut stores = BTreeSet::new();
         for mutex in mutexes {
-            let Ok(some) = &mutex.options.names else {
+            let Ok(part_names) = &mutex.options.names else {
                 return Self { span: Span::none(), ended: false };
             };
-            names.extend(some.iter());
+            names.extend(part_names.iter());
             stores.insert(&*mutex.context().display);
         }
+
         let span = Span::run(&Joined(&names), &Joined(&stores));
         Self { span, ended: false }
     }
@@ -46,12 +48,14 @@ impl RunSpan {
     }
 
     pub(crate) fn ended<T>(mut self, result: Result<T, Error>) -> Result<T, Error> {
-        self.ended = true;
-        self.span.done(match &result {
+        let outcome = match &result {
             Ok(_) => "done",
             Err(error) if error.is_lost() => "lost",
             Err(_) => "failed",
-        });
+        };
+
+        self.ended = true;
+        self.span.done(outcome);
         result
     }
 
@@ -63,6 +67,7 @@ impl RunSpan {
         if !matches!(result, Ok(Attempt::Busy(_))) {
             return self.ended(result);
         }
+
         self.ended = true;
         self.span.done("busy");
         result

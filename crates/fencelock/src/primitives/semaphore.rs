@@ -169,7 +169,8 @@ impl Semaphore {
     ///
     /// Same as [`Mutex::lock`].
     pub async fn try_acquire_many(&self, permits: u32) -> Result<Attempt<Permit>, Error> {
-        Ok(self.permits(permits).try_lock().await?.map(|guard| Permit::new(guard, permits)))
+        let attempt = self.permits(permits).try_lock().await?;
+        Ok(attempt.map(|guard| Permit::new(guard, permits)))
     }
 
     /// Joins the store's wait queue for `permits` permits. See [`Mutex::enqueue`].
@@ -308,6 +309,7 @@ impl Semaphore {
     pub async fn set_limit(&self, limit: u32) -> Result<LimitChange, Error> {
         let context = self.base.context();
         context.check_open()?;
+
         let names = self.base.options.names.clone().map_err(Error::config)?;
         let named = |error: Error| error.with_lock(&names, &context.display);
         let mode = limits::checked(Mode::Permits { permits: 1, limit });
@@ -316,15 +318,21 @@ impl Semaphore {
             let what = "this store does not support changing a semaphore's limit";
             return Err(named(Error::new(ErrorKind::Unsupported, what)));
         }
+
         let mut request = SetLimitRequest::new(names.first().clone(), limit);
         request.retain = context.settings.retain;
         let by = context.timeouts().single(Moment::NEVER);
         let response = context.call(context.store.set_limit(&request, by)).await;
-        let failed = |error| match Error::from_non_acquire(error) {
-            error if error.is_unknown() => named(error).with_hint("it is safe to retry"),
-            error => named(error),
+
+        let reply = match response.result.map_err(Error::from_non_acquire) {
+            Ok(reply) => reply,
+            Err(error) if error.is_unknown() => {
+                return Err(named(error).with_hint("it is safe to retry"));
+            }
+            Err(error) => return Err(named(error)),
         };
-        match response.result.map_err(failed)?.answer {
+
+        match reply.answer {
             LimitSet::Set { before, used } => Ok(LimitChange { before, used }),
             LimitSet::Foreign(kind) => Err(named(Error::foreign(names.first(), &kind, &mode))),
             _ => Err(named(Error::unexpected_reply())),

@@ -12,11 +12,12 @@
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
-    sync::{Arc, Mutex as Locked, PoisonError},
+    sync::{Arc, Mutex as Locked},
     task::{Context, Poll, ready},
 };
 
 use fencelock_core::LeaseState;
+use fencelock_store::rt::IgnorePoison as _;
 use futures_core::Stream;
 
 use super::{AcrossHeld, AcrossSlots, Mutex};
@@ -273,7 +274,8 @@ where
 {
     fn new(run: impl FnOnce(Slot<T>) -> Fut) -> Self {
         let slot = Slot(Arc::new(Locked::new(None)));
-        Self { run: Some(Box::pin(run(slot.clone()))), slot, last: None }
+        let run = Box::pin(run(slot.clone()));
+        Self { run: Some(run), slot, last: None }
     }
 }
 
@@ -288,24 +290,22 @@ where
         let Some(mut run) = this.run.take() else {
             return Poll::Ready(this.last.take().map(Err));
         };
-        let ended = match run.as_mut().poll(cx) {
-            Poll::Ready(ended) => ended,
-            Poll::Pending => {
-                this.run = Some(run);
-                return match this.slot.take() {
-                    Some(item) => Poll::Ready(Some(Ok(item))),
-                    None => Poll::Pending,
-                };
-            }
+
+        let Poll::Ready(ended) = run.as_mut().poll(cx) else {
+            this.run = Some(run);
+            return match this.slot.take() {
+                Some(item) => Poll::Ready(Some(Ok(item))),
+                None => Poll::Pending,
+            };
         };
+
         // Yield a final item before any error from the release.
-        match (this.slot.take(), ended.err()) {
-            (Some(item), error) => {
-                this.last = error;
-                Poll::Ready(Some(Ok(item)))
-            }
-            (None, error) => Poll::Ready(error.map(Err)),
+        let error = ended.err();
+        if let Some(item) = this.slot.take() {
+            this.last = error;
+            return Poll::Ready(Some(Ok(item)));
         }
+        Poll::Ready(error.map(Err))
     }
 }
 
@@ -320,8 +320,12 @@ where
     type Item = Result<T, E>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let item = ready!(Pin::new(&mut self.0).poll_next(cx));
-        Poll::Ready(item.map(|item| item.unwrap_or_else(|error| Err(error.into()))))
+        let item = match ready!(Pin::new(&mut self.0).poll_next(cx)) {
+            Some(Ok(item)) => Some(item),
+            Some(Err(error)) => Some(Err(error.into())),
+            None => None,
+        };
+        Poll::Ready(item)
     }
 }
 
@@ -343,10 +347,12 @@ impl<T> Slot<T> {
             if !is_last && is_lost() {
                 return;
             }
+
             self.put(item);
             if is_last {
                 return;
             }
+
             // No waker is needed: the consumer takes the item in this poll, and its next poll
             // resumes here.
             poll_fn(|_| if self.is_empty() { Poll::Ready(()) } else { Poll::Pending }).await;
@@ -354,16 +360,16 @@ impl<T> Slot<T> {
     }
 
     fn put(&self, item: T) {
-        let before = self.0.lock().unwrap_or_else(PoisonError::into_inner).replace(item);
+        let before = self.0.lock().ignore_poison().replace(item);
         debug_assert!(before.is_none(), "the previous item was not consumed");
     }
 
     fn take(&self) -> Option<T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().ignore_poison().take()
     }
 
     fn is_empty(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_none()
+        self.0.lock().ignore_poison().is_none()
     }
 }
 

@@ -68,6 +68,7 @@ impl Mutex {
             running.granted(guard.own_fence());
             scope::run(guard, work).await.map(Attempt::Granted)
         };
+
         let result = running.span().within(work).await;
         running.tried(result)
     }

@@ -87,7 +87,9 @@ impl CompositeGuard {
 
     /// Reports progress for all parts. See [`Guard::report_progress`].
     pub fn report_progress(&self) {
-        self.guards().iter().for_each(Guard::report_progress);
+        for guard in self.guards() {
+            guard.report_progress();
+        }
     }
 
     /// Releases all parts concurrently, starting with the last acquired, and returns the worst
@@ -134,23 +136,33 @@ impl CompositeGuard {
     /// Releases the lock after scoped work, failing if it was lost.
     pub(crate) async fn finish<T>(self, output: T) -> Result<T, Error> {
         self.check_live()?;
-        let first = self.guards().first().map(|it| (it.age(), it.context().display.clone()));
+
+        let first =
+            self.guards().first().map(|guard| (guard.age(), guard.context().display.clone()));
         let parts = self.held().parts;
-        let error = |reason| match first.zip(parts.first()) {
-            Some(((age, store), part)) => {
+        let error = |reason| {
+            if let Some((age, store)) = first
+                && let Some(part) = parts.first()
+            {
                 Error::lost(reason, Some(age)).with_lock(part.names(), &store)
+            } else {
+                Error::lost(reason, None)
             }
-            None => Error::lost(reason, None),
         };
-        check_released(self.release().await, &parts, error).await?;
+
+        let released = self.release().await;
+        check_released(released, &parts, error).await?;
         Ok(output)
     }
 
     /// Builds a loss error for the lost part, or else the first.
     pub(super) fn error(&self, reason: LossReason) -> Error {
-        let is_lost = |guard: &&Guard| matches!(guard.state(), LeaseState::Lost(_));
-        let lost = self.guards().iter().find(is_lost).or(self.guards().first());
-        lost.map_or_else(|| Error::lost(reason, None), |guard| guard.loss_error(reason))
+        let guards = self.guards();
+        let lost = guards.iter().find(|guard| matches!(guard.state(), LeaseState::Lost(_)));
+        match lost.or(guards.first()) {
+            Some(guard) => guard.loss_error(reason),
+            None => Error::lost(reason, None),
+        }
     }
 }
 
@@ -177,7 +189,9 @@ impl CompositeHeld {
 
     /// Reports progress for all parts. See [`Held::report_progress`].
     pub fn report_progress(&self) {
-        self.parts.iter().for_each(Held::report_progress);
+        for part in self.parts.iter() {
+            part.report_progress();
+        }
     }
 
     /// Waits until any part is lost. Never completes if the parts are released first.

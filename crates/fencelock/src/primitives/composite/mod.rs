@@ -114,7 +114,8 @@ impl Composite {
     /// # Ok(()) }
     /// ```
     pub async fn lock(&self) -> Result<CompositeGuard, Error> {
-        CompositeGuard::of(lock_all(self.mutexes()?, self.wait).await?)
+        let taken = lock_all(self.mutexes()?, self.wait).await?;
+        CompositeGuard::of(taken)
     }
 
     /// Makes one attempt to acquire each part. If any is busy, the others are released.
@@ -202,22 +203,24 @@ impl Composite {
         for part in &self.parts {
             mutexes.extend(part.mutexes()?);
         }
-        if mutexes.is_empty() || mutexes.len() > Self::MAX_PARTS {
-            let (most, count) = (Self::MAX_PARTS, mutexes.len());
-            return Err(Error::config(format!(
-                "a composite lock must have 1 to {most} names, not {count}"
-            )));
+
+        let count = mutexes.len();
+        let most = Self::MAX_PARTS;
+        if count == 0 || count > most {
+            let what = format!("a composite lock must have 1 to {most} names, not {count}");
+            return Err(Error::config(what));
         }
+
         mutexes.sort_by(|one, other| part::sort_key(one).cmp(&part::sort_key(other)));
-        let twice =
-            mutexes.windows(2).find(|pair| part::sort_key(&pair[0]) == part::sort_key(&pair[1]));
-        match twice.and_then(|pair| pair[0].options.names.as_ref().ok()) {
-            None => Ok(mutexes),
-            Some(names) => {
+        for pair in mutexes.windows(2) {
+            let is_duplicate = part::sort_key(&pair[0]) == part::sort_key(&pair[1]);
+            if is_duplicate && let Ok(names) = &pair[0].options.names {
                 let what = "the name appears in two parts, which would deadlock";
-                Err(Error::config(what).with_names(names))
+                return Err(Error::config(what).with_names(names));
             }
         }
+
+        Ok(mutexes)
     }
 }
 

@@ -40,17 +40,19 @@ impl Part {
 
     /// Returns one mutex per name, or an error for an invalid name or count.
     pub(super) fn mutexes(&self) -> Result<Vec<Mutex>, Error> {
-        let names = self.0.options.names.clone().map_err(Error::config)?;
-        let named = |error: Error| error.with_names(&names);
-        let mode = self.0.options.mode.clone().map_err(|what| named(Error::config(what)))?;
-        let mutex = |name: &LockName| {
+        let options = &self.0.options;
+        let names = options.names.clone().map_err(Error::config)?;
+        let mode = options.mode.clone().map_err(|what| Error::config(what).with_names(&names))?;
+
+        let mut mutexes = Vec::with_capacity(names.len());
+        for name in &names {
             // A local hand-off would separate this lease from the other parts.
             let mut mutex = self.0.in_mode(Ok(mode.clone()));
-            mutex.options.needs_sharing = self.0.options.needs_sharing;
+            mutex.options.needs_sharing = options.needs_sharing;
             mutex.options.names = Ok(Names::one(name.clone()));
-            mutex
-        };
-        Ok(names.iter().map(mutex).collect())
+            mutexes.push(mutex);
+        }
+        Ok(mutexes)
     }
 }
 
@@ -89,7 +91,8 @@ impl fmt::Debug for Part {
 
 /// Returns the position of a single-name mutex in the global acquisition order.
 pub(super) fn sort_key(mutex: &Mutex) -> (&str, Option<&LockName>) {
-    (&mutex.context().identity, mutex.options.names.as_ref().ok().map(Names::first))
+    let name = mutex.options.names.as_ref().ok().map(Names::first);
+    (&mutex.context().identity, name)
 }
 
 /// One held part of a composite lock.
@@ -112,15 +115,19 @@ impl HeldPart<'_> {
     /// Returns the fencing token of an exclusive or re-entrant part, if the dialect has one.
     #[must_use]
     pub fn fencing_token(&self) -> Option<FencingToken> {
-        let alone = matches!(self.mode(), Mode::Exclusive | Mode::Owned(_));
-        self.0.fencing_token().filter(|_| alone)
+        match self.mode() {
+            Mode::Exclusive | Mode::Owned(_) => self.0.fencing_token(),
+            _ => None,
+        }
     }
 
     /// Returns the shared token if the part is a read lock.
     #[must_use]
     pub fn shared_token(&self) -> Option<SharedToken> {
-        let reads = matches!(self.mode(), Mode::Shared);
-        self.0.fencing_token().filter(|_| reads).map(SharedToken::new)
+        match self.mode() {
+            Mode::Shared => self.0.fencing_token().map(SharedToken::new),
+            _ => None,
+        }
     }
 
     /// Returns the number of permits, or zero if the part is not a semaphore.

@@ -43,9 +43,11 @@ where
 {
     let info: Arc<str> = Arc::from(info);
     let campaigns = Campaigns::new(election, &info);
+
     loop {
         let guard = campaigns.won().await?;
-        if let Some(result) = term(guard, &info, &mut work).await.result() {
+        let ended = term(guard, &info, &mut work).await;
+        if let Some(result) = ended.result() {
             return result;
         }
     }
@@ -60,9 +62,14 @@ pub(super) async fn lead_until<T>(
     let info: Arc<str> = Arc::from(info);
     let campaigns = Campaigns::new(election, &info);
     let mut shutdown = pin!(async { drop(shutdown.await) });
+
     loop {
-        let Some(guard) = campaigns.won_before(shutdown.as_mut()).await? else { return Ok(None) };
-        let (cell, work) = (Arc::clone(guard.cell()), &mut work);
+        let Some(guard) = campaigns.won_before(shutdown.as_mut()).await? else {
+            return Ok(None);
+        };
+
+        let cell = Arc::clone(guard.cell());
+        let work = &mut work;
         let mut term = pin!(term(guard, &info, |leading| async move { work(leading).await }));
         rt::select! {
             biased;
@@ -72,6 +79,7 @@ pub(super) async fn lead_until<T>(
                 None => continue,
             },
         }
+
         cell.set_revoked();
         return term.await.last_result();
     }
@@ -83,7 +91,7 @@ where
     Fut: Future<Output = ControlFlow<T>>,
 {
     let broke = AtomicBool::new(false);
-    let flow = scope::run(guard, |held| {
+    let running = scope::run(guard, |held| {
         let work = work(Leading::new(held, Arc::clone(info)));
         async {
             let flow = work.await;
@@ -91,7 +99,9 @@ where
             flow
         }
     });
-    Term { flow: flow.await, broke: broke.into_inner() }
+
+    let flow = running.await;
+    Term { flow, broke: broke.into_inner() }
 }
 
 /// The outcome of one term.
@@ -141,6 +151,7 @@ impl Campaigns {
             () = &mut shutdown => return Ok(None),
             won = self.won() => won,
         };
+
         // The shutdown may have arrived during the poll that ended the campaign.
         if rt::once(shutdown).await.is_some() {
             return Ok(None);
@@ -153,6 +164,7 @@ impl Campaigns {
         let context = self.mutex.context();
         let pauses = RetryStrategy::exponential(FIRST_PAUSE, LONGEST_PAUSE);
         let mut pace = pauses.start();
+
         loop {
             match self.mutex.lock().await {
                 Ok(guard) => return Ok(guard),

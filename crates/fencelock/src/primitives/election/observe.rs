@@ -196,6 +196,7 @@ impl Poller {
         loop {
             self.client.clock().sleep_until(self.poll_at).await;
             let item = self.poll_store().await;
+
             let seen = snapshot(&item);
             if self.seen.as_ref() != Some(&seen) {
                 self.seen = Some(seen);
@@ -206,11 +207,26 @@ impl Poller {
 
     /// Polls once and schedules the next poll.
     async fn poll_store(&mut self) -> Item {
-        let name = self.name.clone().map_err(|what| {
-            self.over = true;
-            Error::config(what)
-        })?;
-        let seen = self.inspect(&name).await.and_then(|seen| match seen {
+        let name = match self.name.clone() {
+            Ok(name) => name,
+            Err(what) => {
+                self.over = true;
+                return Err(Error::config(what));
+            }
+        };
+
+        let inspection = self.inspect(&name).await;
+        let seen = inspection.and_then(|inspection| self.holder_of(name, inspection));
+        self.schedule_next_poll(&seen);
+
+        match seen? {
+            Some(holder) if is_leader(&holder) => Ok(Observed::Leader(leader(holder))),
+            _ => Ok(Observed::Vacant),
+        }
+    }
+
+    fn holder_of(&self, name: LockName, seen: Inspection) -> Result<Option<HolderView>, Error> {
+        match seen {
             Inspection::Held(holder) => Ok(Some(holder)),
             Inspection::Free { .. } => Ok(None),
             Inspection::Foreign(kind) => {
@@ -219,40 +235,51 @@ impl Poller {
                     .with_names(&Names::one(name))
                     .with_store(&self.client.context().display))
             }
-        });
-        let (pause, lease_end) = match &seen {
+        }
+    }
+
+    /// Sets the time of the next poll, and ends the observation after a final error.
+    fn schedule_next_poll(&mut self, seen: &Result<Option<HolderView>, Error>) {
+        let delay = match seen {
             Ok(holder) => {
                 self.failures = 0;
-                (self.interval, holder.as_ref().and_then(|holder| holder.remaining))
+                let lease_end = holder.as_ref().and_then(|holder| holder.remaining);
+                next_poll_delay(self.interval, lease_end, rt::chance())
             }
             Err(error) => {
                 self.over = is_final(error);
                 self.failures = self.failures.saturating_add(1);
-                (failure_pause(self.interval, self.failures), None)
+                let pause = failure_pause(self.interval, self.failures);
+                next_poll_delay(pause, None, rt::chance())
             }
         };
-        let pause = next_poll_delay(pause, lease_end, rt::chance());
-        self.poll_at = self.client.clock().now().saturating_add(pause);
-        // Only an exclusive holder is a leader.
-        let leads = |holder: &HolderView| holder.kind == Kind::Lock && holder.sharing.is_none();
-        // A quorum whose nodes disagree on the holder reports no token, and has no leader.
-        let leading = seen?.filter(leads).filter(|holder| holder.token_hash.is_some());
-        Ok(leading.map_or(Observed::Vacant, |holder| Observed::Leader(leader(holder))))
+
+        self.poll_at = self.client.clock().now().saturating_add(delay);
     }
 
     /// Inspects the lock, allowing time for a new leader to write its term to a quorum's nodes.
     async fn inspect(&self, name: &LockName) -> Result<Inspection, Error> {
         let clock = self.client.clock();
         for attempt in 0..TERM_ATTEMPTS {
-            clock.sleep_until(clock.now().saturating_add(SHORTEST_PAUSE * attempt)).await;
-            if let (seen, false) = self.client.inspect_token(name.clone()).await? {
+            let attempt_at = clock.now().saturating_add(SHORTEST_PAUSE * attempt);
+            clock.sleep_until(attempt_at).await;
+
+            let (seen, is_unconfirmed) = self.client.inspect_token(name.clone()).await?;
+            if !is_unconfirmed {
                 return Ok(seen);
             }
         }
+
         let what = "cannot determine the leader: no majority of the nodes confirms its term";
         Err(Error::new(ErrorKind::NoQuorum, what)
             .with_lock(&Names::one(name.clone()), &self.client.context().display))
     }
+}
+
+fn is_leader(holder: &HolderView) -> bool {
+    let is_exclusive = holder.kind == Kind::Lock && holder.sharing.is_none();
+    // A quorum whose nodes disagree on the holder reports no token, and has no leader.
+    is_exclusive && holder.token_hash.is_some()
 }
 
 fn leader(holder: HolderView) -> Leader {
@@ -285,17 +312,23 @@ fn is_final(error: &Error) -> bool {
 
 /// Doubles the delay with each consecutive failure.
 fn failure_pause(interval: Duration, failures: u32) -> Duration {
-    let doubled = interval.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
-    doubled.min(LONGEST_FAILURE_PAUSE.max(interval))
+    let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
+    let longest = LONGEST_FAILURE_PAUSE.max(interval);
+    interval.saturating_mul(factor).min(longest)
 }
 
 /// Returns `pause` minus jitter, or a delay until just after the lease ends if that is shorter.
 fn next_poll_delay(pause: Duration, lease_end: Option<Duration>, chance: u32) -> Duration {
     let share = f64::from(chance) / f64::from(u32::MAX);
-    let pause = pause.saturating_sub((pause / 8).mul_f64(share));
-    let after_lease = AFTER_LEASE_END.saturating_add(AFTER_LEASE_END.mul_f64(share));
-    let lease_end = lease_end.map_or(Duration::MAX, |left| left.saturating_add(after_lease));
-    pause.min(lease_end).max(SHORTEST_PAUSE)
+    let jitter = (pause / 8).mul_f64(share);
+    let mut delay = pause.saturating_sub(jitter);
+
+    if let Some(left) = lease_end {
+        let margin = AFTER_LEASE_END.saturating_add(AFTER_LEASE_END.mul_f64(share));
+        delay = delay.min(left.saturating_add(margin));
+    }
+
+    delay.max(SHORTEST_PAUSE)
 }
 
 /// Prompt enough for a router that follows the leader, at one request per observer per second.

@@ -139,10 +139,12 @@ async fn downgrade(guard: &Guard) -> Result<(), Error> {
     let named = |error: Error| error.with_lock(guard.names(), &context.display);
     let request = DowngradeRequest::new(guard.name().clone(), guard.cell().info.token);
     let mut failures = Failures::default();
+
     loop {
         guard.check_live()?;
         let by = context.timeouts().repeatable(guard.deadline());
         let response = context.call(context.store.downgrade(&request, by)).await;
+
         match response.result.map(|reply| reply.answer) {
             // The store may still have the lease after its local deadline.
             Ok(Downgraded::Shared { .. }) => {
@@ -157,10 +159,8 @@ async fn downgrade(guard: &Guard) -> Result<(), Error> {
             Ok(_) => return Err(named(Error::unexpected_reply())),
             Err(error) if error.is_transient() => {
                 let next = failures.retry_at(context.clock.now(), guard.deadline());
-                context
-                    .clock
-                    .sleep_until(next.ok_or_else(|| named(Error::from_store(error)))?)
-                    .await;
+                let next = next.ok_or_else(|| named(Error::from_store(error)))?;
+                context.clock.sleep_until(next).await;
             }
             Err(error) => return Err(named(Error::from_store(error))),
         }
