@@ -161,7 +161,8 @@ macro_rules! revoked_within {
             /// is lost first.
             #[must_use]
             pub fn revoked_within(&self, span: std::time::Duration) -> bool {
-                let (requested, lost) = (self.inner.revoked(), self.inner.lost());
+                let requested = self.inner.revoked();
+                let lost = self.inner.lost();
                 let requested = $crate::blocking::common::before(requested, lost);
                 let requested = fencelock_store::rt::timeout(span, requested);
                 self.driver.wait(requested).flatten().unwrap_or(false)

@@ -73,9 +73,11 @@ impl Election {
     ) -> Result<T, Error> {
         let info: Arc<str> = Arc::from(info.into());
         let campaigns = Campaigns::new(&self.inner, &info);
+
         loop {
-            let won = self.driver.wait(campaigns.won()).unwrap_or_else(Result::in_child);
-            if let Some(result) = self.term(won?, &info, &mut work).result() {
+            let guard = self.driver.wait(campaigns.won()).unwrap_or_else(Result::in_child)?;
+            let term = self.term(guard, &info, &mut work);
+            if let Some(result) = term.result() {
                 return result;
             }
         }
@@ -116,14 +118,21 @@ impl Election {
     ) -> Result<Option<T>, Error> {
         let info: Arc<str> = Arc::from(info.into());
         let campaigns = Campaigns::new(&self.inner, &info);
+
         loop {
-            let won = async { campaigns.won_before(pin!(requested(&mut shutdown))).await };
-            let Some(guard) = self.driver.wait(won).unwrap_or_else(Result::in_child)? else {
+            let campaign = async {
+                let shutdown = pin!(requested(&mut shutdown));
+                campaigns.won_before(shutdown).await
+            };
+            let won = self.driver.wait(campaign).unwrap_or_else(Result::in_child)?;
+            let Some(guard) = won else {
                 return Ok(None);
             };
+
             let cell = Arc::clone(guard.cell());
-            let term = || self.term(guard, &info, &mut work);
-            let (term, is_last) = watching(&mut shutdown, &cell, term)?;
+            let run_term = || self.term(guard, &info, &mut work);
+            let (term, is_last) = watching(&mut shutdown, &cell, run_term)?;
+
             if is_last {
                 return term.last_result();
             }
@@ -222,7 +231,9 @@ impl Observation {
     ///
     /// The next call resumes a request in progress.
     pub fn next_within(&mut self, span: Duration) -> Option<Result<Observed, Error>> {
-        self.driver.wait(rt::timeout(span, self.inner.next())).flatten().flatten()
+        let limited = rt::timeout(span, self.inner.next());
+        let answer = self.driver.wait(limited)?;
+        answer.flatten()
     }
 }
 
@@ -233,12 +244,14 @@ impl Iterator for Observation {
         if self.over {
             return None;
         }
-        let next = self.driver.wait(self.inner.next()).unwrap_or_else(|| {
+
+        let Some(next) = self.driver.wait(self.inner.next()) else {
             // In a forked child, report the error once and end.
             self.over = true;
-            Some(Result::in_child())
-        });
-        self.over |= next.is_none();
+            return Some(Result::in_child());
+        };
+
+        self.over = next.is_none();
         next
     }
 }

@@ -128,6 +128,7 @@ impl<G> Queued<G> {
             let driver = driver.clone();
             move |guard| wrap(guard, &driver)
         };
+
         let queued = driver.wait(crate::primitives::Queued::begin(mutex, wrap));
         let inner = queued.unwrap_or_else(Result::in_child)?;
         Ok(Self { inner, driver: driver.clone() })

@@ -98,6 +98,7 @@ where
             Self::Running(running) => Ok(running),
             Self::Over => return None,
         };
+
         match running.and_then(Running::step) {
             Ok((item, running)) => {
                 *self = Self::Running(running);
@@ -118,16 +119,15 @@ enum End {
 impl<I: Iterator, G: Scope> Running<I, G> {
     /// Returns the next item if the lock was held throughout its production.
     fn step(mut self) -> Result<(I::Item, Self), End> {
-        match scoped(&self.guard, || self.items.next()).map_err(End::Failed)? {
-            Some(item) => {
-                self.guard.check_live().map_err(End::Failed)?;
-                Ok((item, self))
-            }
-            None => {
-                let Self { items, guard } = self;
-                drop(items);
-                Err(guard.finish(()).map_or_else(End::Failed, |()| End::Done))
-            }
+        let next = scoped(&self.guard, || self.items.next()).map_err(End::Failed)?;
+        if let Some(item) = next {
+            self.guard.check_live().map_err(End::Failed)?;
+            return Ok((item, self));
         }
+
+        let Self { items, guard } = self;
+        drop(items);
+        guard.finish(()).map_err(End::Failed)?;
+        Err(End::Done)
     }
 }

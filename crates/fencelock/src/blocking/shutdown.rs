@@ -46,20 +46,27 @@ pub(super) fn watching<T>(
             }
             false
         };
+
         let starting = fork::delay();
-        let watch = move || {
+        let thread_main = move || {
             drop(starting);
             let was_requested = watch();
             fork::delay_until_thread_ends();
             was_requested
         };
-        let watcher = thread::Builder::new().name("fencelock-shutdown".to_owned());
-        let watcher = watcher.spawn_scoped(scope, watch).map_err(|error| {
+
+        let builder = thread::Builder::new().name("fencelock-shutdown".to_owned());
+        let watcher = builder.spawn_scoped(scope, thread_main).map_err(|error| {
             let what = format!("failed to start the thread that watches for a shutdown: {error}");
             Error::new(ErrorKind::Internal, what)
         })?;
+
         let output = term();
         drop(running);
-        Ok((output, watcher.join().unwrap_or_else(|panic| panic::resume_unwind(panic))))
+
+        match watcher.join() {
+            Ok(was_requested) => Ok((output, was_requested)),
+            Err(payload) => panic::resume_unwind(payload),
+        }
     })
 }
