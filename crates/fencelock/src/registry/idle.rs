@@ -31,6 +31,7 @@ impl<T> Idle<T> {
             entry.used = entry.used.max(now);
             return Arc::clone(&entry.object);
         }
+
         let object = Arc::new(fresh());
         let entry = Entry { object: Arc::clone(&object), used: now };
         self.entries.insert(name.to_vec(), entry);
@@ -40,9 +41,11 @@ impl<T> Idle<T> {
     /// Removes objects that have been unreferenced for `idle`. Referenced ones count as used now.
     pub(super) fn evict(&mut self, now: Moment, idle: Duration) -> Vec<Arc<T>> {
         self.last_sweep = Some(now);
+
         for entry in self.entries.values_mut().filter(|entry| entry.is_referenced()) {
             entry.used = entry.used.max(now);
         }
+
         let is_idle = |_: &Vec<u8>, entry: &mut Entry<T>| {
             !entry.is_referenced() && now.saturating_since(entry.used) >= idle
         };
@@ -56,6 +59,7 @@ impl<T> Idle<T> {
         if self.last_sweep.is_some_and(|last_sweep| now.saturating_since(last_sweep) < missed) {
             return None;
         }
+
         self.last_sweep = Some(now);
         self.sweeper += 1;
         Some(self.sweeper)

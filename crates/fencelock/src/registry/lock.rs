@@ -92,12 +92,13 @@ impl RegistryLock {
     #[doc(alias = "acquireOnce")]
     pub async fn try_lock(&self) -> Result<Attempt<RegistryGuard>, Error> {
         let (_, mutex) = self.shared.checked()?;
-        Ok(match mutex.try_lock().await? {
+        match mutex.try_lock().await? {
             Attempt::Granted(guard) => {
-                Attempt::Granted(RegistryGuard::new(guard, None, &self.shared))
+                let guard = RegistryGuard::new(guard, None, &self.shared);
+                Ok(Attempt::Granted(guard))
             }
-            Attempt::Busy(busy) => Attempt::Busy(busy),
-        })
+            Attempt::Busy(busy) => Ok(Attempt::Busy(busy)),
+        }
     }
 
     /// Acquires the lock, polling every 100 ms for up to [`RegistrySettings::expire_after`].
@@ -176,6 +177,7 @@ impl RegistryLock {
         Fut: Future<Output = T>,
     {
         let (mutex, place) = self.queue_up(wait).await?;
+
         // The signal outlives `run`, so that the next task wakes after the release.
         let mut signal = None;
         let work = |held: Held| {
@@ -211,19 +213,25 @@ impl RegistryLock {
     /// A task that does not reach the head still tries once, so that its error names the holder.
     async fn queue_up(&self, wait: Duration) -> Result<(Mutex, Place), Error> {
         let (names, mutex) = self.shared.checked()?;
-        scope::check_nesting(mutex.context(), names)?;
-        let (context, clock) = (mutex.context(), &mutex.context().clock);
+        let context = mutex.context();
+        let clock = &context.clock;
+
+        scope::check_nesting(context, names)?;
         context.check_open().map_err(|error| error.with_names(names))?;
         context.keeper.start()?;
+
         let start = clock.now();
         let end = start.saturating_add(wait);
         let mut place = self.shared.queue.head(context, names, end).await?;
-        let timeout = ExpectedTimeout::of(context, names, start, Some(wait));
-        if let Some(timeout) = timeout.filter(|timeout| timeout.contains(clock.now())) {
+
+        if let Some(timeout) = ExpectedTimeout::of(context, names, start, Some(wait))
+            && timeout.contains(clock.now())
+        {
             drop(place);
             timeout.outlive(context, names).await?;
             place = self.shared.queue.head(context, names, end).await?;
         }
+
         let mut mutex = mutex.clone().wait(wait);
         mutex.options.waited = clock.now().saturating_since(start);
         Ok((mutex, place))

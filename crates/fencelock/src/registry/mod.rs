@@ -32,11 +32,11 @@ mod settings;
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use fencelock_core::{LockName, Moment};
-use fencelock_store::rt;
+use fencelock_store::rt::{self, IgnorePoison};
 
 #[cfg(feature = "serde")]
 pub use self::properties::RegistryProperties;
@@ -106,18 +106,21 @@ impl Registry {
         let inner = &self.inner;
         let key = name.as_ref();
         let name = inner.name(key);
+
         inner.client.context().follow_runtime();
         let now = inner.client.clock().now();
         let fresh = || Shared::new(&inner.client, name, &inner.settings);
-        let (shared, sweeper) = {
-            let mut locks = inner.locks();
-            let shared = locks.entry(key, now, fresh);
-            (shared, locks.start_sweeper(now, inner.settings.expire_evict_idle))
-        };
+
+        let mut locks = inner.locks();
+        let shared = locks.entry(key, now, fresh);
+        let sweeper = locks.start_sweeper(now, inner.settings.expire_evict_idle);
+        drop(locks);
+
         if let Some(sweeper) = sweeper {
             inner.evict(now);
             self.spawn_sweeper(sweeper);
         }
+
         RegistryLock::new(shared, inner.settings)
     }
 
@@ -152,20 +155,25 @@ impl Registry {
     fn spawn_sweeper(&self, sweeper: u64) {
         let inner = Arc::downgrade(&self.inner);
         let mut alive = self.inner.alive.subscribe();
-        let (clock, every) = (self.inner.client.clock(), self.inner.settings.expire_evict_idle);
+        let clock = self.inner.client.clock();
+        let every = self.inner.settings.expire_evict_idle;
         let mut next = clock.now().saturating_add(every);
+
         // Without a runtime, `obtain` evicts instead.
         rt::try_spawn(async move {
             loop {
                 // No value is ever sent, so this completes when the sender is dropped.
                 let ended = async { drop(alive.changed().await) };
-                if rt::first(clock.sleep_until(next), ended).await.is_none() {
+                let slept = rt::first(clock.sleep_until(next), ended).await;
+                if slept.is_none() {
                     return;
                 }
+
                 let Some(inner) = inner.upgrade() else { return };
                 if inner.locks().is_replaced(sweeper) {
                     return;
                 }
+
                 inner.evict(clock.now());
                 next = clock.now().saturating_add(every);
             }
@@ -176,18 +184,20 @@ impl Registry {
 impl Inner {
     fn locks(&self) -> MutexGuard<'_, Idle<Shared>> {
         // No panic can leave this data inconsistent.
-        self.locks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.locks.lock().ignore_poison()
     }
 
     fn name(&self, name: &[u8]) -> Result<LockName, String> {
         if self.prefix.is_empty() {
             return LockName::new(name).map_err(|error| error.to_string());
         }
+
         if self.client.capabilities().dialect == "spring" {
             let what = "the spring dialect uses the client's key prefix as the registry key; leave the \
                         registry's prefix empty";
             return Err(what.to_owned());
         }
+
         let name = [self.prefix.as_bytes(), b":", name].concat();
         LockName::new(name).map_err(|error| error.to_string())
     }

@@ -34,8 +34,10 @@ impl Default for RegistryProperties {
 }
 
 fn prefix<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-    let prefix = Option::<String>::deserialize(from)?.filter(|prefix| !prefix.is_empty());
-    Ok(prefix.unwrap_or_else(|| DEFAULT_PREFIX.into()))
+    match Option::<String>::deserialize(from)? {
+        Some(prefix) if !prefix.is_empty() => Ok(prefix),
+        _ => Ok(DEFAULT_PREFIX.into()),
+    }
 }
 
 pub(super) fn renewal<'de, D: Deserializer<'de>>(from: D) -> Result<Renew, D::Error> {
@@ -64,8 +66,14 @@ impl de::Visitor<'_> for DurationVisitor {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Duration, E> {
-        let duration = parse_duration(text.trim()).filter(|duration| !duration.is_zero());
-        duration.ok_or_else(|| E::invalid_value(de::Unexpected::Other(&format!("`{text}`")), &self))
+        if let Some(duration) = parse_duration(text.trim())
+            && !duration.is_zero()
+        {
+            return Ok(duration);
+        }
+
+        let quoted = format!("`{text}`");
+        Err(E::invalid_value(de::Unexpected::Other(&quoted), &self))
     }
 
     fn visit_u64<E: de::Error>(self, millis: u64) -> Result<Duration, E> {
@@ -80,12 +88,16 @@ impl de::Visitor<'_> for DurationVisitor {
 fn parse_duration(text: &str) -> Option<Duration> {
     // Spring's units are case-insensitive: `5M` is five minutes.
     let text = text.strip_prefix('+').unwrap_or(text).to_ascii_lowercase();
+
     if let Ok(millis) = text.parse() {
         return Some(Duration::from_millis(millis));
     }
+
     if text.starts_with('p') {
         let span: Span = text.parse().ok()?;
-        return span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok();
+        let signed = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+        return Duration::try_from(signed).ok();
     }
+
     humantime::parse_duration(&text).ok()
 }

@@ -56,6 +56,7 @@ impl Queue {
         if entered.is_err() && context.clock.now() < end {
             context.check_can_wait(names)?;
         }
+
         let handle = match entered {
             Ok(handle) => handle,
             Err(handle) if handle.admitted(context, &(), end).await => handle,
@@ -65,23 +66,31 @@ impl Queue {
             }
         };
         let place = Place(handle);
-        if let Some((held, mut released)) = self.0.update(|previous, _| previous.0.clone()) {
-            // The sender is dropped on release.
-            if released.has_changed().is_ok() && held.is_valid() && context.clock.now() < end {
-                context.check_can_wait(names)?;
-            }
-            let ended = async {
-                rt::select! {
-                    biased;
-                    _ = released.changed() => {}
-                    _ = held.lost() => {}
-                    () = gone_from_store(context, &held, long_wait) => {}
-                }
-            };
-            if place.keep_during(context.clock.timeout_at(end, ended)).await.is_some() {
-                drop(self.0.update(|previous, _| previous.0.take()));
-            }
+
+        let Some((held, mut released)) = self.0.update(|previous, _| previous.0.clone()) else {
+            return Ok(place);
+        };
+
+        // The sender is dropped on release.
+        let is_still_held = released.has_changed().is_ok() && held.is_valid();
+        if is_still_held && context.clock.now() < end {
+            context.check_can_wait(names)?;
         }
+
+        let ended = async {
+            rt::select! {
+                biased;
+                _ = released.changed() => {}
+                _ = held.lost() => {}
+                () = gone_from_store(context, &held, long_wait) => {}
+            }
+        };
+        let has_ended = place.keep_during(context.clock.timeout_at(end, ended)).await.is_some();
+        if has_ended {
+            let previous_holder = self.0.update(|previous, _| previous.0.take());
+            drop(previous_holder);
+        }
+
         Ok(place)
     }
 }
@@ -93,8 +102,9 @@ async fn gone_from_store(context: &Context, held: &Held, mut long_wait: LongWait
         if let Some(Inspection::Free { .. }) = inspect(context, held.names()).await {
             return;
         }
-        long_wait
-            .check(context, held.names(), || "held by another task of this registry".to_owned());
+
+        let describe = || "held by another task of this registry".to_owned();
+        long_wait.check(context, held.names(), describe);
     }
 }
 
@@ -108,7 +118,10 @@ impl Place {
     /// Leaves the queue as the holder of the lock.
     pub(super) fn granted(&self, held: Held) -> ReleaseSignal {
         let (signal, released) = watch::channel(());
-        drop(self.0.gate().update(|previous, _| previous.0.replace((held, released))));
+        let previous_holder =
+            self.0.gate().update(|previous, _| previous.0.replace((held, released)));
+        drop(previous_holder);
+
         self.0.leave();
         signal
     }
