@@ -34,12 +34,14 @@ impl<E> LockError<E> {
             Self::Lock(error) => error,
             Self::Inner(_) => return None,
         };
-        Some(match (error.kind(), error.retry()) {
-            (ErrorKind::WaitExpired, _) => StatusCode::LOCKED,
-            (ErrorKind::Lost, _) => StatusCode::CONFLICT,
-            (_, RetryAdvice::Later) => StatusCode::SERVICE_UNAVAILABLE,
+
+        let status = match error.kind() {
+            ErrorKind::WaitExpired => StatusCode::LOCKED,
+            ErrorKind::Lost => StatusCode::CONFLICT,
+            _ if error.retry() == RetryAdvice::Later => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
-        })
+        };
+        Some(status)
     }
 
     /// Returns a `Retry-After` delay if the same request may succeed later.

@@ -111,7 +111,8 @@ impl<F> LockLayer<F> {
     }
 
     fn mutex(&self, name: LockName) -> Mutex {
-        (self.configure)(self.client.mutex(name).wait(Self::DEFAULT_WAIT))
+        let mutex = self.client.mutex(name).wait(Self::DEFAULT_WAIT);
+        (self.configure)(mutex)
     }
 }
 

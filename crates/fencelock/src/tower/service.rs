@@ -52,6 +52,7 @@ where
         // Use the instance that reported ready, because a clone may not be.
         let another = self.inner.clone();
         let mut inner = mem::replace(&mut self.inner, another);
+
         let Some(name) = (self.layer.name)(&request) else {
             let response = inner.call(request);
             return Box::pin(async move { response.await.map_err(LockError::Inner) });
@@ -60,13 +61,15 @@ where
             Ok(name) => name,
             Err(why) => return Box::pin(ready(Err(LockError::Name(why.to_string())))),
         };
+
         let mutex = self.layer.mutex(name);
         Box::pin(async move {
             let work = mutex.run(move |held| {
                 request.carry(held);
                 inner.call(request)
             });
-            work.await.map_err(LockError::Lock)?.map_err(LockError::Inner)
+            let response = work.await.map_err(LockError::Lock)?;
+            response.map_err(LockError::Inner)
         })
     }
 }
