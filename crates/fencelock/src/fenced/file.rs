@@ -108,11 +108,7 @@ impl FencedFile {
     /// Same as [`FencedFile::write`].
     pub fn remove(&self, token: FencingToken) -> Result<Checked, FileError> {
         self.with_lock(token, || {
-            match fs::remove_file(&self.path) {
-                Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-                _ => sync_folder(&self.path),
-            }
-            .map_err(|source| self.error("removing the file", source))
+            remove_durably(&self.path).map_err(|source| self.error("removing the file", source))
         })
     }
 
@@ -127,12 +123,13 @@ impl FencedFile {
         let Some(text) = content_of(&self.beside(".fence")).map_err(reading)? else {
             return Ok(None);
         };
-        let token = text.strip_suffix(b"\n").and_then(from_digits);
-        token.map(Some).ok_or_else(|| {
+
+        let Some(token) = text.strip_suffix(b"\n").and_then(from_digits) else {
             let what =
                 "the fence file has no valid token; write the highest token to it as 16 digits";
-            reading(io::Error::new(ErrorKind::InvalidData, what))
-        })
+            return Err(reading(io::Error::new(ErrorKind::InvalidData, what)));
+        };
+        Ok(Some(token))
     }
 
     /// Checks the token and acts under the file lock.
@@ -142,6 +139,7 @@ impl FencedFile {
         act: impl FnOnce() -> Result<T, FileError>,
     ) -> Result<Checked<T>, FileError> {
         self.check_kind()?;
+
         let locking = |source| self.error("locking its fence file", source);
         let lock = OpenOptions::new()
             .write(true)
@@ -151,13 +149,16 @@ impl FencedFile {
             .map_err(locking)?;
         // The file lock ends with the descriptor, even if the process is killed.
         lock.lock().map_err(locking)?;
+
         let highest = self.highest()?;
         if let Checked::Stale { highest } = check(highest, token) {
             return Ok(Checked::Stale { highest });
         }
         if highest != Some(token) {
-            self.replace(&self.beside(".fence"), format!("{}\n", digits(token)).as_bytes())?;
+            let line = format!("{}\n", digits(token));
+            self.replace(&self.beside(".fence"), line.as_bytes())?;
         }
+
         act().map(Checked::Accepted)
     }
 
@@ -178,20 +179,8 @@ impl FencedFile {
 
     /// Replaces `target`. The caller holds the file lock, so one temporary name suffices.
     fn replace(&self, target: &Path, content: &[u8]) -> Result<(), FileError> {
-        let new = self.beside(".fence-new");
-        let replace = || {
-            let mut file = File::create(&new)?;
-            file.write_all(content)?;
-            match fs::metadata(target) {
-                Ok(before) => file.set_permissions(before.permissions())?,
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
-            file.sync_all()?;
-            fs::rename(&new, target)?;
-            sync_folder(target)
-        };
-        replace().map_err(|source| self.error("writing", source))
+        let temporary = self.beside(".fence-new");
+        replace_durably(target, &temporary, content).map_err(|source| self.error("writing", source))
     }
 
     fn beside(&self, ending: &str) -> PathBuf {
@@ -213,12 +202,39 @@ fn content_of(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
+/// Writes `content` to `temporary` and renames it to `target`, whose permissions it keeps.
+fn replace_durably(target: &Path, temporary: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = File::create(temporary)?;
+    file.write_all(content)?;
+
+    match fs::metadata(target) {
+        Ok(before) => file.set_permissions(before.permissions())?,
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => return Err(error),
+    }
+
+    file.sync_all()?;
+    fs::rename(temporary, target)?;
+    sync_folder(target)
+}
+
+/// Removes `path` if it exists.
+fn remove_durably(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Ok(()) => {}
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => return Err(error),
+    }
+    sync_folder(path)
+}
+
 /// Makes a rename durable by syncing its directory.
 fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
     };
+
     // Windows cannot open a directory this way, and does not need to.
     if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }
 }

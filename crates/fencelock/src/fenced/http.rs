@@ -78,10 +78,12 @@ where
     if values.next().is_some() {
         return Err(HeaderError::Repeated);
     }
+
     let text = only.as_ref().trim_ascii();
     if text.len() > FencingToken::DIGITS {
         return Err(HeaderError::Malformed);
     }
+
     let text = std::str::from_utf8(text).map_err(|_| HeaderError::Malformed)?;
     text.parse().map_err(|_| HeaderError::Malformed)
 }
@@ -96,7 +98,8 @@ where
     I::Item: AsRef<[u8]>,
 {
     let highest = token(values).ok()?;
-    (matches!(status, STALE | 409) && highest > sent).then_some(highest)
+    let is_rejection = matches!(status, STALE | 409);
+    if is_rejection && highest > sent { Some(highest) } else { None }
 }
 
 /// The error for a request without a usable token.

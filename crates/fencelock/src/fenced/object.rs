@@ -65,10 +65,10 @@ pub enum Put {
 /// Decides how to write with `token`. `seen` is the object's current token, or `None` if it does
 /// not exist.
 pub fn put(seen: Option<FencingToken>, token: FencingToken) -> Put {
-    match (seen, check(seen, token)) {
-        (_, Checked::Stale { highest }) => Put::Stale { highest },
-        (Some(_), Checked::Accepted(())) => Put::IfMatch,
-        (None, Checked::Accepted(())) => Put::IfNoneMatch,
+    match check(seen, token) {
+        Checked::Stale { highest } => Put::Stale { highest },
+        Checked::Accepted(()) if seen.is_some() => Put::IfMatch,
+        Checked::Accepted(()) => Put::IfNoneMatch,
     }
 }
 

@@ -99,10 +99,13 @@ impl Keep {
     fn digits(self) -> String {
         let seconds = match self {
             Self::Forever => 0,
-            Self::AtLeast(span) => span
-                .as_secs()
-                .saturating_add(u64::from(span.subsec_nanos() > 0))
-                .clamp(1, LONGEST_S),
+            Self::AtLeast(span) => {
+                let mut rounded_up = span.as_secs();
+                if span.subsec_nanos() > 0 {
+                    rounded_up = rounded_up.saturating_add(1);
+                }
+                rounded_up.clamp(1, LONGEST_S)
+            }
         };
         format!("{seconds:010}")
     }
@@ -129,8 +132,9 @@ where
     I: IntoIterator,
     I::Item: AsRef<[u8]>,
 {
-    let extra = extra.into_iter().map(|word| word.as_ref().to_vec());
-    [digits(token), keep.digits()].into_iter().map(String::into_bytes).chain(extra).collect()
+    let mut argv = vec![digits(token).into_bytes(), keep.digits().into_bytes()];
+    argv.extend(extra.into_iter().map(|word| word.as_ref().to_vec()));
+    argv
 }
 
 /// Builds the `ARGV` for [`READ_SHARED`].
@@ -157,10 +161,14 @@ pub fn shared_fields<B: AsRef<[u8]>>(
 ///
 /// Fails if the reply did not come from one of these scripts.
 pub fn checked<B: AsRef<[u8]>>(token: FencingToken, reply: &[B]) -> Result<Checked, ReplyError> {
-    let wrong = || ReplyError { token };
-    let highest = from_digits(reply.first().ok_or_else(wrong)?.as_ref()).ok_or_else(wrong)?;
+    let first = reply.first().ok_or(ReplyError { token })?;
+    let highest = from_digits(first.as_ref()).ok_or(ReplyError { token })?;
+
     // An accepted call returns its own token, so a lower one belongs to another call.
-    if highest < token { Err(wrong()) } else { Ok(check(Some(highest), token)) }
+    if highest < token {
+        return Err(ReplyError { token });
+    }
+    Ok(check(Some(highest), token))
 }
 
 /// Decodes a reply from [`READ`] into fields, in unspecified order.
@@ -172,20 +180,20 @@ pub fn fields<B: AsRef<[u8]>>(
     token: FencingToken,
     reply: &[B],
 ) -> Result<Checked<Vec<Field>>, ReplyError> {
-    Ok(match checked(token, reply)? {
-        Checked::Stale { highest } => Checked::Stale { highest },
-        Checked::Accepted(()) => {
-            let (pairs, rest) = reply[1..].as_chunks::<2>();
-            if !rest.is_empty() {
-                return Err(ReplyError { token });
-            }
-            let field = |[name, value]: &[B; 2]| Field {
-                name: name.as_ref().to_vec(),
-                value: value.as_ref().to_vec(),
-            };
-            Checked::Accepted(pairs.iter().map(field).collect())
-        }
-    })
+    if let Checked::Stale { highest } = checked(token, reply)? {
+        return Ok(Checked::Stale { highest });
+    }
+
+    let (pairs, rest) = reply[1..].as_chunks::<2>();
+    if !rest.is_empty() {
+        return Err(ReplyError { token });
+    }
+
+    let fields = pairs
+        .iter()
+        .map(|[name, value]| Field { name: name.as_ref().to_vec(), value: value.as_ref().to_vec() })
+        .collect();
+    Ok(Checked::Accepted(fields))
 }
 
 /// A field of the protected hash.
