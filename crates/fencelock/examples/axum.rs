@@ -20,27 +20,35 @@ use shown::{Outcome, post_to, shown};
 
 #[tokio::main]
 async fn main() -> Outcome {
-    example(&std::env::args().nth(1).unwrap_or_else(|| "memory:".to_owned())).await
+    let store = std::env::args().nth(1).unwrap_or_else(|| "memory:".to_owned());
+    example(&store).await
+}
+
+/// Returns the name of the lock that a request needs, if any.
+fn lock_name(request: &Request) -> Option<String> {
+    let id = request.uri().path().strip_prefix("/invoices/")?;
+    Some(format!("invoice:{id}"))
 }
 
 async fn pay(Extension(held): Extension<Held>) -> String {
-    format!("paid under fencing token {}", held.fencing_token().map_or(0, u64::from))
+    let token = held.fencing_token().map_or(0, u64::from);
+    format!("paid under fencing token {token}")
 }
 
 async fn refuse(error: LockError<Infallible>) -> impl IntoResponse {
-    let retry_after = error.retry_after().map(|it| [(RETRY_AFTER, it.as_secs().to_string())]);
+    let retry_after = error.retry_after().map(|delay| [(RETRY_AFTER, delay.as_secs().to_string())]);
     let status = error.status().unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     (status, retry_after, error.to_string())
 }
 
 pub(crate) async fn example(store: &str) -> Outcome {
     let locks = fencelock::connect(store).await?;
-    let layer = LockLayer::new(locks.clone(), |request: &Request| {
-        request.uri().path().strip_prefix("/invoices/").map(|id| format!("invoice:{id}"))
-    })
-    .configure(|mutex| mutex.wait(Duration::ZERO).class("invoice"));
+
+    let layer = LockLayer::new(locks.clone(), lock_name)
+        .configure(|mutex| mutex.wait(Duration::ZERO).class("invoice"));
     let app = Router::new().route("/invoices/{id}", post(pay));
     let app = app.layer((HandleErrorLayer::new(refuse), layer));
+
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await?;
     let address = listener.local_addr()?;
     tokio::spawn(async move { axum::serve(listener, app).await });
@@ -50,10 +58,13 @@ pub(crate) async fn example(store: &str) -> Outcome {
     let busy = post_to(address, "/invoices/42").await?;
     let is_locked = busy.starts_with("HTTP/1.1 423") && busy.contains("retry-after: 1");
     shown(is_locked, "an invoice that is being paid elsewhere is locked")?;
+
     let other = post_to(address, "/invoices/43").await?;
     shown(other.starts_with("HTTP/1.1 200"), "other invoices are not locked")?;
+
     elsewhere.release().await;
     let paid = post_to(address, "/invoices/42").await?;
-    let token = paid.rsplit(' ').next().and_then(|word| word.parse().ok()).unwrap_or(0u64);
+    let last_word = paid.rsplit(' ').next().unwrap_or_default();
+    let token: u64 = last_word.parse().unwrap_or(0);
     shown(token > before, "after the release, it is paid with a higher fencing token")
 }

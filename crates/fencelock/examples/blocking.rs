@@ -20,13 +20,21 @@ fn main() -> Result<(), fencelock::Error> {
 
 pub(crate) fn example(store: &str) -> Result<(), fencelock::Error> {
     let locks = blocking::connect(store)?;
+
     // Reading and writing are two steps: without the lock, deposits would be lost.
     let account = AtomicU32::new(0);
-    thread::scope(|scope| {
-        let threads: Vec<_> =
-            (0..THREADS).map(|_| scope.spawn(|| deposits(&locks, &account))).collect();
-        threads.into_iter().try_for_each(|thread| thread.join().expect("no thread panics"))
+    thread::scope(|scope| -> Result<(), fencelock::Error> {
+        let mut threads = Vec::new();
+        for _ in 0..THREADS {
+            threads.push(scope.spawn(|| deposits(&locks, &account)));
+        }
+
+        for thread in threads {
+            thread.join().expect("no thread panics")?;
+        }
+        Ok(())
     })?;
+
     let balance = account.load(Ordering::Relaxed);
     assert_eq!(balance, THREADS * DEPOSITS);
     println!("{balance} deposits, none lost");
@@ -34,13 +42,16 @@ pub(crate) fn example(store: &str) -> Result<(), fencelock::Error> {
     // Use a guard when the work does not fit in one closure.
     let guard = locks.mutex("account").lock()?;
     println!("closing, with fencing token {:?}", guard.fencing_token());
-    assert_eq!(guard.release(), fencelock::Released::Held);
+    let released = guard.release();
+    assert_eq!(released, fencelock::Released::Held);
+
     locks.close();
     Ok(())
 }
 
 fn deposits(locks: &blocking::Client, account: &AtomicU32) -> Result<(), fencelock::Error> {
     let lock = locks.mutex("account").ttl(Duration::from_secs(10)).wait(Duration::from_secs(60));
+
     for _ in 0..DEPOSITS {
         lock.run(|held| {
             let balance = account.load(Ordering::Relaxed);

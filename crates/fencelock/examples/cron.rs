@@ -23,11 +23,18 @@ struct Machine {
 }
 
 impl Machine {
+    fn new(store: &MemoryStore) -> Self {
+        let locks = Client::with_store(Arc::new(store.clone()));
+        Self { locks, reports: 0 }
+    }
+
     /// Runs when this machine's clock reaches 03:00.
     async fn three_o_clock(&mut self, clock: &ManualClock) -> Result<(), fencelock::Error> {
         let job = self.locks.mutex("nightly-report").min_hold(MIN_HOLD).class("cron");
         // The job takes a second.
-        match job.try_run(|_held| async { clock.advance(Duration::from_secs(1)) }).await? {
+        let write_report = |_held| async { clock.advance(Duration::from_secs(1)) };
+
+        match job.try_run(write_report).await? {
             Attempt::Granted(()) => self.reports += 1,
             Attempt::Busy(_) => println!("skipped: the other machine has the job"),
         }
@@ -43,17 +50,20 @@ async fn main() -> Outcome {
 pub(crate) async fn example() -> Outcome {
     let clock = ManualClock::new();
     let store = MemoryStore::manual(clock.clone());
-    let machine = || Machine { locks: Client::with_store(Arc::new(store.clone())), reports: 0 };
-    let (mut early, mut late) = (machine(), machine());
+    let mut early = Machine::new(&store);
+    let mut late = Machine::new(&store);
 
     for night in 1..=3 {
         early.three_o_clock(&clock).await?;
+
         // The second machine runs 20 s late. The job has finished, but the lock is still held.
         clock.advance(Duration::from_secs(20));
         late.three_o_clock(&clock).await?;
+
         shown(early.reports + late.reports == night, "exactly one report was written tonight")?;
         clock.advance(DAY);
     }
+
     // If the first machine is down, the second runs the job.
     late.three_o_clock(&clock).await?;
     shown(late.reports == 1, "the other machine takes over when the first is gone")

@@ -20,6 +20,7 @@ async fn main() -> Result<(), fencelock::Error> {
 async fn watch(store: &str) -> Result<(), fencelock::Error> {
     let locks = fencelock::connect(store).await?;
     let mut leaders = locks.election("scheduler").observe();
+
     while let Some(observed) = leaders.next().await {
         match observed {
             Ok(Observed::Leader(leader)) => println!("term {:?}: {}", leader.term, leader.info),
@@ -32,8 +33,10 @@ async fn watch(store: &str) -> Result<(), fencelock::Error> {
 
 pub(crate) async fn example(store: &str, address: String) -> Result<(), fencelock::Error> {
     let locks = fencelock::connect(store).await?;
+
     // A dead leader is replaced within the TTL, and one that resigns is replaced immediately.
     let election = locks.election("scheduler").ttl(Duration::from_secs(10));
+
     // Campaigns, leads, and campaigns again after a loss. The work is dropped when the leadership is
     // lost, before another candidate is elected.
     let ticks = election.lead(address, schedule).await?;
@@ -47,6 +50,7 @@ pub(crate) async fn example(store: &str, address: String) -> Result<(), fenceloc
 /// writes are rejected.
 async fn schedule(leading: Leading) -> ControlFlow<u32> {
     println!("leading, {:?}", leading.term());
+
     for tick in 1..=5 {
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(300)) => println!("tick {tick}"),
@@ -54,5 +58,6 @@ async fn schedule(leading: Leading) -> ControlFlow<u32> {
             () = leading.revoked() => return ControlFlow::Continue(()),
         }
     }
+
     ControlFlow::Break(5)
 }

@@ -7,19 +7,16 @@
 //! implements only enough HTTP for this example.
 
 use std::{
-    io::{BufRead as _, BufReader, Read as _, Write as _},
+    io::{BufRead, BufReader, Read as _, Write as _},
     net::{SocketAddr, TcpListener, TcpStream},
     path::Path,
     thread,
 };
 
-use fencelock::{
-    FencingToken,
-    fenced::{
-        Checked,
-        file::FencedFile,
-        http::{self, HEADER},
-    },
+use fencelock::fenced::{
+    Checked,
+    file::FencedFile,
+    http::{self, HEADER},
 };
 
 mod paused;
@@ -35,6 +32,7 @@ async fn main() -> paused::Outcome {
 /// Runs with the locks in `store` and the service's value in `folder`.
 pub(crate) async fn example(store: &str, folder: &Path) -> paused::Outcome {
     let locks = fencelock::connect(store).await?;
+
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let service = listener.local_addr()?;
     let value = FencedFile::new(folder.join("value"));
@@ -48,7 +46,8 @@ pub(crate) async fn example(store: &str, folder: &Path) -> paused::Outcome {
     let second = paused::next_holder(&locks).await?;
     let new = second.fencing_token().ok_or("a native lock has fencing tokens")?;
     let answer = put(service, &[http::value(new)], "sent")?;
-    assert_eq!((answer.status, http::stale(new, answer.status, answer.tokens)), (204, None));
+    assert_eq!(answer.status, 204);
+    assert_eq!(http::stale(new, answer.status, answer.tokens), None);
     println!("holder {new} acquires the lock and writes");
 
     let late = put(service, &[http::value(old)], "paid")?;
@@ -76,7 +75,7 @@ fn serve(listener: &TcpListener, value: &FencedFile) {
 }
 
 /// Handles one request, replacing the value if the token is accepted.
-fn answer(stream: &TcpStream, value: &FencedFile) -> Result<(), Failure> {
+fn answer(mut stream: &TcpStream, value: &FencedFile) -> Result<(), Failure> {
     let request = Message::read(stream)?;
     let (status, highest) = match http::token(&request.tokens) {
         Err(error) => (error.status(), None),
@@ -86,10 +85,11 @@ fn answer(stream: &TcpStream, value: &FencedFile) -> Result<(), Failure> {
             Checked::Stale { highest } => (http::STALE, Some(highest)),
         },
     };
-    let header = highest.map_or(String::new(), |highest: FencingToken| {
-        format!("{HEADER}: {}\r\n", http::value(highest))
-    });
-    let mut stream = stream;
+
+    let header = match highest {
+        Some(highest) => format!("{HEADER}: {}\r\n", http::value(highest)),
+        None => String::new(),
+    };
     // A reason is optional in HTTP.
     write!(stream, "HTTP/1.1 {status} \r\n{header}Content-Length: 0\r\nConnection: close\r\n\r\n")?;
     Ok(())
@@ -103,6 +103,7 @@ fn put(service: SocketAddr, tokens: &[String], body: &str) -> Result<Answer, Fai
         write!(stream, "{HEADER}: {token}\r\n")?;
     }
     write!(stream, "Content-Length: {}\r\n\r\n{body}", body.len())?;
+
     let message = Message::read(&stream)?;
     let status = message.start.split(' ').nth(1).ok_or("no status")?.parse()?;
     Ok(Answer { status, tokens: message.tokens })
@@ -126,15 +127,12 @@ impl Message {
 
     fn read(stream: &TcpStream) -> Result<Self, Failure> {
         let mut reader = BufReader::new(stream.take(Self::LIMIT));
-        let mut line = || -> Result<String, Failure> {
-            let mut line = String::new();
-            reader.read_line(&mut line)?;
-            line.strip_suffix("\r\n").map(str::to_owned).ok_or_else(|| "truncated message".into())
-        };
-        let start = line()?;
-        let (mut tokens, mut length) = (Vec::new(), 0);
+        let start = read_line(&mut reader)?;
+
+        let mut tokens = Vec::new();
+        let mut length = 0;
         loop {
-            let header = line()?;
+            let header = read_line(&mut reader)?;
             let Some((name, value)) = header.split_once(':') else { break };
             if name.eq_ignore_ascii_case(HEADER) {
                 tokens.push(value.to_owned());
@@ -142,8 +140,17 @@ impl Message {
                 length = value.trim().parse()?;
             }
         }
+
         let mut body = vec![0; length];
         reader.read_exact(&mut body)?;
         Ok(Self { start, tokens, body })
     }
+}
+
+/// Reads one line and removes its ending.
+fn read_line(reader: &mut impl BufRead) -> Result<String, Failure> {
+    let mut line = String::new();
+    reader.read_line(&mut line)?;
+    let text = line.strip_suffix("\r\n").ok_or("truncated message")?;
+    Ok(text.to_owned())
 }

@@ -31,9 +31,11 @@ pub(crate) async fn example(store: &str) -> paused::Outcome {
     let first = paused::about_to_be_paused(&locks).await?;
     let old = first.fencing_token().ok_or("a native lock has fencing tokens")?;
     assert_eq!(write(&bucket, old, |_| b"drafted".to_vec())?, Checked::Accepted(()));
+
     // Pause at the worst moment: after the token check and just before the PUT.
     let before = bucket.get().ok_or("the object is missing")?;
-    assert_eq!(object::put(Some(object::open(&before.bytes)?.token), old), Put::IfMatch);
+    let stored_token = object::open(&before.bytes)?.token;
+    assert_eq!(object::put(Some(stored_token), old), Put::IfMatch);
     println!("holder {old} reads, checks its guard and is paused");
 
     let second = paused::next_holder(&locks).await?;
@@ -69,17 +71,25 @@ fn write(
 ) -> Result<Checked, Box<dyn std::error::Error>> {
     for _ in 0..TRIES {
         let found = bucket.get();
-        let seen = found.as_ref().map(|found| object::open(&found.bytes)).transpose()?;
-        let content = change(seen.map_or(b"", |seen| seen.content));
+        let seen = match &found {
+            Some(found) => Some(object::open(&found.bytes)?),
+            None => None,
+        };
+        let old_content = seen.map(|seen| seen.content).unwrap_or_default();
+        let content = change(old_content);
+
         let etag = match object::put(seen.map(|seen| seen.token), token) {
             Put::Stale { highest } => return Ok(Checked::Stale { highest }),
             Put::IfMatch => found.as_ref().map(|found| found.etag.as_str()),
             _ => None,
         };
-        if bucket.put(etag, object::seal(token, &content)).is_ok() {
+
+        let written = bucket.put(etag, object::seal(token, &content));
+        if written.is_ok() {
             return Ok(Checked::Accepted(()));
         }
     }
+
     Err("too many concurrent writes".into())
 }
 
@@ -105,9 +115,11 @@ impl Bucket {
     /// Writes with `If-Match` if an `ETag` is given, and with `If-None-Match: *` otherwise.
     fn put(&self, expected: Option<&str>, bytes: Vec<u8>) -> Result<(), PreconditionFailed> {
         let mut object = self.0.lock().map_err(|_| PreconditionFailed)?;
-        if object.as_deref().map(etag).as_deref() != expected {
+        let current = object.as_deref().map(etag);
+        if current.as_deref() != expected {
             return Err(PreconditionFailed);
         }
+
         *object = Some(bytes);
         Ok(())
     }

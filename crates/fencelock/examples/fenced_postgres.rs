@@ -17,14 +17,15 @@ mod paused;
 
 #[tokio::main]
 async fn main() -> paused::Outcome {
-    let database = std::env::var("DATABASE_URL");
-    example(&paused::store(), &database.map_err(|_| "DATABASE_URL is not set")?).await
+    let database = std::env::var("DATABASE_URL").map_err(|_| "DATABASE_URL is not set")?;
+    example(&paused::store(), &database).await
 }
 
 /// Runs with the locks in `store` and the protected rows in `database`.
 pub(crate) async fn example(store: &str, database: &str) -> paused::Outcome {
     let locks = fencelock::connect(store).await?;
-    psql(database, &[], &format!("{};\nCREATE TABLE postings (amount BIGINT);\n", sql::CREATE))?;
+    let schema = format!("{};\nCREATE TABLE postings (amount BIGINT);\n", sql::CREATE);
+    psql(database, &[], &schema)?;
 
     let first = paused::about_to_be_paused(&locks).await?;
     let old = first.fencing_token().ok_or("a native lock has fencing tokens")?;
@@ -71,6 +72,7 @@ fn post(
         raise = sql::RAISE
     );
     let settings = [format!("token={token}"), format!("amount={amount}")];
+
     let answer = psql(database, &settings, &script)?;
     match answer.as_str() {
         "accepted\n" => Ok(true),
@@ -87,9 +89,16 @@ fn psql(
 ) -> Result<String, Box<dyn std::error::Error>> {
     let mut command = Command::new("psql");
     command.args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-d", database]);
-    command.args(settings.iter().flat_map(|setting| ["-v", setting]));
+    for setting in settings {
+        command.args(["-v", setting]);
+    }
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    child.stdin.take().ok_or("psql has no stdin")?.write_all(script.as_bytes())?;
+
+    let mut stdin = child.stdin.take().ok_or("psql has no stdin")?;
+    stdin.write_all(script.as_bytes())?;
+    // psql runs until its input is closed.
+    drop(stdin);
+
     let output = child.wait_with_output()?;
     if !output.status.success() {
         return Err(format!("psql ended with {}", output.status).into());

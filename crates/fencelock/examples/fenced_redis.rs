@@ -22,8 +22,8 @@ async fn main() -> paused::Outcome {
 /// servers.
 pub(crate) async fn example(store: &str, redis: &str) -> paused::Outcome {
     let locks = fencelock::connect(store).await?;
-    let mut invoice =
-        Invoice(redis::Client::open(redis)?.get_multiplexed_async_connection().await?);
+    let connection = redis::Client::open(redis)?.get_multiplexed_async_connection().await?;
+    let mut invoice = Invoice(connection);
 
     let first = paused::about_to_be_paused(&locks).await?;
     let old = first.fencing_token().ok_or("a native lock has fencing tokens")?;
@@ -68,11 +68,14 @@ impl Invoice {
         token: FencingToken,
     ) -> Result<Checked<String>, Box<dyn std::error::Error>> {
         let reply = self.call(fenced::READ, token, &[]).await?;
-        let state = match fenced::fields(token, &reply)? {
+        let fields = match fenced::fields(token, &reply)? {
             Checked::Stale { highest } => return Ok(Checked::Stale { highest }),
-            Checked::Accepted(fields) => fields.into_iter().find(|field| field.name == b"state"),
+            Checked::Accepted(fields) => fields,
         };
-        Ok(Checked::Accepted(String::from_utf8(state.ok_or("no state")?.value)?))
+
+        let field = fields.into_iter().find(|field| field.name == b"state").ok_or("no state")?;
+        let state = String::from_utf8(field.value)?;
+        Ok(Checked::Accepted(state))
     }
 
     async fn call(

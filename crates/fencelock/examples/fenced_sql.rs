@@ -19,6 +19,7 @@ async fn main() -> paused::Outcome {
 /// Runs with the locks in `store` and the protected rows in memory.
 pub(crate) async fn example(store: &str) -> paused::Outcome {
     let locks = fencelock::connect(store).await?;
+
     let mut database = Connection::open_in_memory()?;
     database.execute_batch(
         "CREATE TABLE invoices (
@@ -47,7 +48,8 @@ pub(crate) async fn example(store: &str) -> paused::Outcome {
     assert!(set_state(&database, new, "sent")?);
     let posted: i64 =
         database.query_row("SELECT sum(amount) FROM postings", [], |row| row.get(0))?;
-    assert_eq!((read_state(&database, new)?.as_deref(), posted), (Some("sent"), 100));
+    assert_eq!(read_state(&database, new)?.as_deref(), Some("sent"));
+    assert_eq!(posted, 100);
     println!("the second holder's write is accepted");
 
     second.release().await;
@@ -59,7 +61,8 @@ pub(crate) async fn example(store: &str) -> paused::Outcome {
 /// Updates a row that has a token column, or returns `false` if the token is stale.
 fn set_state(database: &Connection, token: FencingToken, state: &str) -> rusqlite::Result<bool> {
     let update = "UPDATE invoices SET state = $1, fence = $2 WHERE id = $3 AND fence <= $2";
-    Ok(database.execute(update, (state, number(token), "42"))? == 1)
+    let changed_rows = database.execute(update, (state, number(token), "42"))?;
+    Ok(changed_rows == 1)
 }
 
 /// Records the token and reads the row, or returns `None` if the token is stale.
@@ -68,6 +71,7 @@ fn read_state(database: &Connection, token: FencingToken) -> rusqlite::Result<Op
     let mut statement = database.prepare(claim)?;
     let mut rows = statement.query((number(token), "42"))?;
     let state = rows.next()?.map(|row| row.get(0)).transpose();
+
     // Read all rows, because SQLite commits the change on the last step.
     assert!(rows.next()?.is_none(), "one row has this id");
     state
@@ -76,9 +80,11 @@ fn read_state(database: &Connection, token: FencingToken) -> rusqlite::Result<Op
 /// Runs a transaction that is fenced by its first statement. Returns `true` if it committed.
 fn post(database: &mut Connection, token: FencingToken, amount: i64) -> rusqlite::Result<bool> {
     let transaction = database.transaction_with_behavior(Immediate)?;
-    if transaction.execute(sql::RAISE, ("ledger", number(token)))? == 0 {
+    let changed_rows = transaction.execute(sql::RAISE, ("ledger", number(token)))?;
+    if changed_rows == 0 {
         return Ok(false);
     }
+
     transaction.execute("INSERT INTO postings VALUES ($1)", [amount])?;
     transaction.commit()?;
     Ok(true)

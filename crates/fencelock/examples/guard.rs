@@ -8,13 +8,15 @@ use fencelock::{Attempt, Released};
 
 #[tokio::main]
 async fn main() -> Result<(), fencelock::Error> {
-    example(&std::env::args().nth(1).unwrap_or_else(|| "memory:".to_owned())).await
+    let store = std::env::args().nth(1).unwrap_or_else(|| "memory:".to_owned());
+    example(&store).await
 }
 
 pub(crate) async fn example(store: &str) -> Result<(), fencelock::Error> {
     let locks = fencelock::connect(store).await?;
 
-    let guard = match locks.mutex("nightly-report").ttl(Duration::from_secs(10)).try_lock().await? {
+    let lock = locks.mutex("nightly-report").ttl(Duration::from_secs(10));
+    let guard = match lock.try_lock().await? {
         Attempt::Granted(guard) => guard,
         Attempt::Busy(busy) => {
             println!("skipped: the lock is held by {}", busy.holder);
@@ -35,6 +37,7 @@ pub(crate) async fn example(store: &str) -> Result<(), fencelock::Error> {
         Released::Held => println!("done"),
         other => println!("the lock was lost before the end: {other:?}"),
     }
+
     locks.close().await;
     Ok(())
 }

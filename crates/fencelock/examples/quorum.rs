@@ -30,12 +30,15 @@ pub(crate) async fn example(stores: &[String]) -> Result<(), fencelock::Error> {
                 guard.validity_left()
             );
             println!("fencing token {:?}", guard.fencing_token());
-            println!("released: {:?}", guard.release().await);
+
+            let released = guard.release().await;
+            println!("released: {released:?}");
         }
         Err(error) if error.is_wait_expired() => println!("the lock is busy: {error}"),
         Err(error) if error.is_no_quorum() => println!("too few stores replied: {error}"),
         Err(error) => return Err(error),
     }
+
     locks.close().await;
     Ok(())
 }

@@ -16,6 +16,7 @@ pub(crate) async fn example(url: Option<String>) -> Result<(), Box<dyn Error>> {
         Some(url) => Client::builder(url).dialect("redislock").build()?,
         None => fencelock::connect("memory:").await?,
     };
+
     let shard = locks
         .mutex("shard:7")
         .chosen_token("worker-a".parse()?)
@@ -23,14 +24,17 @@ pub(crate) async fn example(url: Option<String>) -> Result<(), Box<dyn Error>> {
         .retry(RetryStrategy::fixed(Duration::from_millis(100)).limited(3));
 
     // The worker stops without releasing, which leaves the lock held for an hour.
-    shard.clone().raw_metadata("first run").lock().await?.leak().await?;
+    let first_guard = shard.clone().raw_metadata("first run").lock().await?;
+    first_guard.leak().await?;
     assert!(shard.is_locked().await?);
 
     // After a restart, the same token takes the lock over at once.
     let guard = shard.raw_metadata("second run").lock().await?;
     guard.refresh(Duration::from_secs(60)).await?;
-    println!("recovered {}, ttl {:?}", guard.name(), guard.ttl().await?);
+    let ttl = guard.ttl().await?;
+    println!("recovered {}, ttl {ttl:?}", guard.name());
 
-    assert_eq!(guard.release().await, Released::Held);
+    let released = guard.release().await;
+    assert_eq!(released, Released::Held);
     Ok(())
 }

@@ -10,14 +10,17 @@ use fencelock::{Client, Released, config::Renew};
 
 #[tokio::main]
 async fn main() -> Result<(), fencelock::Error> {
-    example(&std::env::args().skip(1).collect::<Vec<_>>()).await
+    let urls: Vec<String> = std::env::args().skip(1).collect();
+    example(&urls).await
 }
 
 pub(crate) async fn example(urls: &[String]) -> Result<(), fencelock::Error> {
-    let locks = match urls {
-        [] => fencelock::connect_quorum(["memory:"; 3]).await?,
-        _ => Client::quorum_builder(urls).dialect("redisson").build()?,
+    let locks = if urls.is_empty() {
+        fencelock::connect_quorum(["memory:"; 3]).await?
+    } else {
+        Client::quorum_builder(urls).dialect("redisson").build()?
     };
+
     // The owner replaces Java's thread. Callers with the same owner do not exclude each other.
     let lock = locks.reentrant("order:42", "job-7");
 
@@ -27,11 +30,13 @@ pub(crate) async fn example(urls: &[String]) -> Result<(), fencelock::Error> {
     // Java: tryLock(5, 10, SECONDS). The lease is not renewed.
     let timed = lock.clone().wait(Duration::from_secs(5)).ttl(Duration::from_secs(10));
     let inner = timed.renewal(Renew::Manual).lock().await?;
-    println!("held {} times", lock.hold_count().await?);
+    let holds = lock.hold_count().await?;
+    println!("held {holds} times");
 
     // Java: unlock(), once per hold.
     assert_eq!(inner.release().await, Released::Held);
     assert_eq!(outer.release().await, Released::Held);
+
     locks.close().await;
     Ok(())
 }

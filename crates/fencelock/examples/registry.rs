@@ -19,7 +19,8 @@ lock:
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    example(&std::env::args().nth(1).unwrap_or_else(|| "memory:".to_owned())).await
+    let store = std::env::args().nth(1).unwrap_or_else(|| "memory:".to_owned());
+    example(&store).await
 }
 
 pub(crate) async fn example(store: &str) -> Result<(), Box<dyn Error>> {
@@ -33,6 +34,7 @@ pub(crate) async fn example(store: &str) -> Result<(), Box<dyn Error>> {
     let order = orders.obtain("42");
 
     let state = order.run(|_held| async { "paid" }).await?;
+
     let items =
         order.run_stream_within(Duration::from_secs(3), |_held| stream::iter(["book", "pen"]));
     let items: Vec<_> = items.try_collect().await?;

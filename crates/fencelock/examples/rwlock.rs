@@ -17,8 +17,10 @@ async fn main() -> Result<(), Error> {
 pub(crate) async fn example(locks: &Client) -> Result<(), Error> {
     let catalogue = locks.rwlock("catalogue").ttl(Duration::from_secs(10));
 
-    let readers: Vec<_> =
-        (0..3).map(|reader| tokio::spawn(read(catalogue.clone(), reader))).collect();
+    let mut readers = Vec::new();
+    for reader in 0..3 {
+        readers.push(tokio::spawn(read(catalogue.clone(), reader)));
+    }
     for reader in readers {
         reader.await.expect("no reader panics")?;
     }

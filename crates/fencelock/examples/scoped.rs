@@ -6,7 +6,8 @@ use std::time::Duration;
 
 #[tokio::main]
 async fn main() -> Result<(), fencelock::Error> {
-    example(&std::env::args().nth(1).unwrap_or_else(|| "memory:".to_owned())).await
+    let store = std::env::args().nth(1).unwrap_or_else(|| "memory:".to_owned());
+    example(&store).await
 }
 
 pub(crate) async fn example(store: &str) -> Result<(), fencelock::Error> {

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Client, Error};
+use fencelock::{Client, Error, Semaphore, sync::PermitHeld};
 
 const GPUS: u32 = 4;
 
@@ -26,25 +26,34 @@ pub(crate) async fn example(locks: &Client) -> Result<(), Error> {
     let gpus = locks.semaphore("gpu", GPUS).ttl(Duration::from_secs(10));
     let in_use = Arc::new(AtomicU32::new(0));
 
-    let jobs = (0..8_u32).map(|job| {
-        let (gpus, in_use) = (gpus.clone(), Arc::clone(&in_use));
-        tokio::spawn(async move {
-            let permits = 1 + job % 3;
-            let work = |held: fencelock::sync::PermitHeld| async move {
-                let now = in_use.fetch_add(held.permits(), Ordering::SeqCst) + held.permits();
-                println!("job {job} has {permits}, {now} of {GPUS} are in use");
-                assert!(now <= GPUS);
-                tokio::time::sleep(Duration::from_millis(20)).await;
-                in_use.fetch_sub(permits, Ordering::SeqCst);
-            };
-            gpus.run_many(permits, work).await
-        })
-    });
-    for job in jobs.collect::<Vec<_>>() {
+    let mut jobs = Vec::new();
+    for job in 0..8 {
+        let task = tokio::spawn(run_job(job, gpus.clone(), Arc::clone(&in_use)));
+        jobs.push(task);
+    }
+    for job in jobs {
         job.await.expect("no job panics")?;
     }
 
     // Using a different limit is an error that reports both values.
-    println!("{}", locks.semaphore("gpu", 8).acquire().await.expect_err("wrong limit"));
+    let error = locks.semaphore("gpu", 8).acquire().await.expect_err("wrong limit");
+    println!("{error}");
     Ok(())
+}
+
+/// Waits for the GPUs that `job` needs, and counts them in `in_use` while it works.
+async fn run_job(job: u32, gpus: Semaphore, in_use: Arc<AtomicU32>) -> Result<(), Error> {
+    let permits = 1 + job % 3;
+
+    let work = |held: PermitHeld| async move {
+        let used_by_others = in_use.fetch_add(held.permits(), Ordering::SeqCst);
+        let total = used_by_others + held.permits();
+        println!("job {job} has {permits}, {total} of {GPUS} are in use");
+        assert!(total <= GPUS);
+
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        in_use.fetch_sub(permits, Ordering::SeqCst);
+    };
+
+    gpus.run_many(permits, work).await
 }

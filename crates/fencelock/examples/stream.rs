@@ -27,8 +27,10 @@ pub(crate) async fn example(store: &str) -> Result<(), Error> {
     while let Some(row) = rows.next().await {
         // If the lock is lost, the source is dropped and the last item is an error.
         let (row, fencing_token) = row?;
+
         // The lock stays held between items and across both sources.
         assert!(matches!(lock.try_lock().await?, Attempt::Busy(_)));
+
         println!("{row}, with fencing token {fencing_token:?}");
         imported += 1;
     }
@@ -37,6 +39,7 @@ pub(crate) async fn example(store: &str) -> Result<(), Error> {
     // The stream has ended, so the lock is free. To release it earlier, drop the stream.
     let guard = lock.try_lock().await?.granted().expect("it is free");
     guard.release().await;
+
     locks.close().await;
     Ok(())
 }

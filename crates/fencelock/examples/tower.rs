@@ -15,7 +15,14 @@ use shown::{Outcome, shown};
 
 #[tokio::main]
 async fn main() -> Outcome {
-    example(&std::env::args().nth(1).unwrap_or_else(|| "memory:".to_owned())).await
+    let store = std::env::args().nth(1).unwrap_or_else(|| "memory:".to_owned());
+    example(&store).await
+}
+
+/// Returns the name of the lock that a request needs, if any.
+fn lock_name(request: &Request<()>) -> Option<String> {
+    let id = request.uri().path().strip_prefix("/accounts/")?;
+    Some(format!("account:{id}"))
 }
 
 pub(crate) async fn example(store: &str) -> Outcome {
@@ -31,28 +38,34 @@ pub(crate) async fn example(store: &str) -> Outcome {
             let balance = accounts.lock().await.get(&account).copied().unwrap_or(0);
             tokio::task::yield_now().await;
             accounts.lock().await.insert(account, balance + 1);
-            Ok::<_, Infallible>(request.extensions().get::<Held>().is_some())
+
+            let was_locked = request.extensions().get::<Held>().is_some();
+            Ok::<_, Infallible>(was_locked)
         }
     });
-    let layer = LockLayer::new(locks.clone(), |request: &Request<()>| {
-        request.uri().path().strip_prefix("/accounts/").map(|id| format!("account:{id}"))
-    })
-    .configure(|mutex| mutex.wait(Duration::from_secs(60)));
+
+    let layer = LockLayer::new(locks.clone(), lock_name)
+        .configure(|mutex| mutex.wait(Duration::from_secs(60)));
     let service = layer.layer(deposit);
 
     let request = || Request::post("/accounts/7").body(());
-    let (mut deposits, mut held) = (tokio::task::JoinSet::new(), true);
+    let mut deposits = tokio::task::JoinSet::new();
     for _ in 0..20 {
         deposits.spawn(service.clone().oneshot(request()?));
     }
+
+    let mut all_locked = true;
     while let Some(deposit) = deposits.join_next().await {
-        held &= deposit??;
+        let was_locked = deposit??;
+        all_locked &= was_locked;
     }
+
     let balance = balances.lock().await.get("/accounts/7").copied();
-    shown(held && balance == Some(20), "all 20 concurrent deposits were applied")?;
+    shown(all_locked && balance == Some(20), "all 20 concurrent deposits were applied")?;
 
     let _elsewhere = locks.mutex("account:7").lock().await?;
     let hasty = layer.configure(|mutex| mutex.wait(Duration::ZERO)).layer(service);
-    let status = hasty.oneshot(request()?).await.err().and_then(|error| error.status());
+    let response = hasty.oneshot(request()?).await;
+    let status = response.err().and_then(|error| error.status());
     shown(status == Some(StatusCode::LOCKED), "a busy account returns 423")
 }

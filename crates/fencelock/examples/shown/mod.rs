@@ -25,6 +25,8 @@ pub(crate) async fn post_to(server: SocketAddr, path: &str) -> io::Result<String
     let mut stream = TcpStream::connect(server).await?;
     let head = format!("POST {path} HTTP/1.1\r\nHost: shown\r\nConnection: close\r\n\r\n");
     stream.write_all(head.as_bytes()).await?;
+
     let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.map(|_| answer)
+    stream.read_to_string(&mut answer).await?;
+    Ok(answer)
 }
