@@ -5,7 +5,7 @@
 //! may not be, and is then only counted: the guards of the blocks that it could have ended are kept
 //! until all of them must have ended.
 
-use std::{mem, sync::Mutex};
+use std::sync::Mutex;
 
 use fencelock::store::rt;
 use pyo3::{PyTraverseError, PyVisit, exceptions::PyRuntimeError, prelude::*};
@@ -63,6 +63,15 @@ impl Block {
     fn is_anonymous(&self) -> bool {
         !self.site.has_scope() && !self.site.is_wrapped()
     }
+
+    fn is_owned_by(&self, owner: Owner) -> bool {
+        self.lease().block_owner() == Some(owner)
+    }
+
+    /// Returns `true` if the lease is lost and its holder has yet to release it.
+    fn is_lost(&self) -> bool {
+        self.lease().is_active() && self.lease().loss().is_some()
+    }
 }
 
 impl Blocks {
@@ -83,18 +92,24 @@ impl Blocks {
                     .ok_or_else(|| PyRuntimeError::new_err("the lock has no open `with` block"))?
             }
         };
+
         let ended = locked(&self.0).take_ended();
         for block in ended {
-            if !ending.0.as_ref().is_some_and(|guard| guard.is(&block.guard)) {
+            let is_returned = ending.0.as_ref().is_some_and(|guard| guard.is(&block.guard));
+            if !is_returned {
                 drop(block.lease().release());
             }
         }
+
         Ok(ending)
     }
 
     pub(crate) fn traverse(&self, visit: &PyVisit<'_>) -> Result<(), PyTraverseError> {
         let Ok(state) = self.0.try_lock() else { return Ok(()) };
-        state.open.iter().try_for_each(|block| visit.call(&block.guard))
+        for block in &state.open {
+            visit.call(&block.guard)?;
+        }
+        Ok(())
     }
 }
 
@@ -103,44 +118,92 @@ impl State {
         self.open.iter().filter(|block| block.is_counted())
     }
 
+    fn has_counted(&self) -> bool {
+        self.open.iter().any(Block::is_counted)
+    }
+
     fn take_own(&mut self, exit: &Site) -> Option<Block> {
-        if mem::replace(&mut self.process, rt::process_id()) != self.process {
+        let process = rt::process_id();
+        if self.process != process {
+            self.process = process;
             self.unrecognised = 0;
         }
-        let blocks = || self.open.iter().enumerate();
-        let in_scope = blocks().filter(|(_, block)| block.site.shares_scope(exit));
-        // Of equal blocks, this picks the newest.
-        let own = in_scope.max_by_key(|(_, block)| block.site.shares_wrapper(exit)).or_else(|| {
-            // A wrapper that is itself shared does not tell its blocks apart.
-            let mut wrapped = blocks()
-                .filter(|(_, block)| !block.site.has_scope() && block.site.shares_wrapper(exit));
-            wrapped.next().filter(|_| wrapped.next().is_none())
-        });
-        let own = own.or_else(|| {
-            let inherited = blocks().find(|(_, block)| block.is_loose && block.is_inherited());
-            inherited.filter(|_| self.counted().next().is_none())
-        });
-        let (index, _) = own?;
+
+        let index = self
+            .find_by_scope(exit)
+            .or_else(|| self.find_by_wrapper(exit))
+            .or_else(|| self.find_inherited())?;
         Some(self.open.remove(index))
     }
 
-    fn count_unrecognised(&mut self, py: Python<'_>, owner: Owner) -> Option<Ending> {
+    /// Finds a block of the exiting scope, preferring one with the same wrapper.
+    fn find_by_scope(&self, exit: &Site) -> Option<usize> {
+        let in_scope =
+            self.open.iter().enumerate().filter(|(_, block)| block.site.shares_scope(exit));
+        // Of equal blocks, this picks the newest.
+        let (index, _) = in_scope.max_by_key(|(_, block)| block.site.shares_wrapper(exit))?;
+        Some(index)
+    }
+
+    /// Finds the only block without a scope that the exiting wrapper entered.
+    fn find_by_wrapper(&self, exit: &Site) -> Option<usize> {
+        let mut wrapped = self
+            .open
+            .iter()
+            .enumerate()
+            .filter(|(_, block)| !block.site.has_scope() && block.site.shares_wrapper(exit));
+        let (index, _) = wrapped.next()?;
+
+        // A wrapper that is itself shared does not tell its blocks apart.
+        if wrapped.next().is_some() {
+            return None;
+        }
+        Some(index)
+    }
+
+    /// Finds a loose block of a parent process, unless this process has one of its own.
+    fn find_inherited(&self) -> Option<usize> {
+        let index = self.open.iter().position(|block| block.is_loose && block.is_inherited())?;
+        if self.has_counted() {
+            return None;
+        }
+        Some(index)
+    }
+
+    /// Marks as loose the blocks that an unrecognised exit by `owner` may be ending early.
+    fn loosen(&mut self, owner: Owner) {
         // A caller that entered no block by hand may be ending its scope's block early, in order to
         // enter it again. If no block is loose, it is certainly ending some scope's.
-        let is_own = |block: &Block| block.lease().block_owner() == Some(owner);
-        let is_early = self.counted().next().is_none();
-        let may_be_early = !self.counted().any(|block| is_own(block) && block.is_anonymous());
+        let is_early = !self.has_counted();
+        let may_be_early =
+            !self.counted().any(|block| block.is_owned_by(owner) && block.is_anonymous());
+
         for block in &mut self.open {
-            block.is_loose |= is_early || may_be_early && is_own(block);
+            if is_early || (may_be_early && block.is_owned_by(owner)) {
+                block.is_loose = true;
+            }
         }
+    }
+
+    fn count_unrecognised(&mut self, py: Python<'_>, owner: Owner) -> Option<Ending> {
+        if self.open.is_empty() {
+            return None;
+        }
+        self.loosen(owner);
+
         let count = self.counted().count();
         if count == 0 {
-            // Only a parent's blocks are open, if any, and there is nothing to release.
-            return (!self.open.is_empty()).then_some(Ending(None, false, None));
+            // Only a parent's blocks are open, and there is nothing to release.
+            return Some(Ending(None, false, None));
         }
+
         self.unrecognised += 1;
         let is_last = self.unrecognised == count;
-        let must_warn = !is_last && !mem::replace(&mut self.has_warned, true);
+        let must_warn = !is_last && !self.has_warned;
+        if must_warn {
+            self.has_warned = true;
+        }
+
         let oldest = self.counted().next()?;
         if must_warn {
             tracing::warn!(
@@ -149,16 +212,25 @@ impl State {
                 oldest.lease().key
             );
         }
+
         // The caller's own block has probably ended, so it must be free to start another.
-        let owned = self.counted().filter(|block| is_own(block));
-        let guess = owned.max_by_key(|block| block.is_anonymous());
-        guess.inspect(|block| block.lease().end_block());
-        // A block that may yet be recognised keeps its loss watch.
-        let guess = guess.filter(|block| is_last || block.is_anonymous());
-        let guess = guess.or(is_last.then_some(oldest));
-        let is_lost = |block: &&Block| block.lease().is_active() && block.lease().loss().is_some();
-        let guard = |block: &Block| block.guard.clone_ref(py);
-        Some(Ending(guess.map(guard), is_last, self.counted().find(is_lost).map(guard)))
+        let owned = self.counted().filter(|block| block.is_owned_by(owner));
+        let own = owned.max_by_key(|block| block.is_anonymous());
+        if let Some(block) = own {
+            block.lease().end_block();
+        }
+
+        let guess = if is_last {
+            Some(own.unwrap_or(oldest))
+        } else {
+            // A block that may yet be recognised keeps its loss watch.
+            own.filter(|block| block.is_anonymous())
+        };
+        let guard = guess.map(|block| block.guard.clone_ref(py));
+
+        let lost = self.counted().find(|block| block.is_lost());
+        let lost_guard = lost.map(|block| block.guard.clone_ref(py));
+        Some(Ending(guard, is_last, lost_guard))
     }
 
     /// Takes all counted blocks if as many have ended.
@@ -166,6 +238,7 @@ impl State {
         if self.unrecognised == 0 || self.unrecognised < self.counted().count() {
             return Vec::new();
         }
+
         self.unrecognised = 0;
         self.open.extract_if(.., |block| block.is_counted()).collect()
     }

@@ -47,7 +47,10 @@ struct Settings {
 }
 
 fn optional_source(object: &Bound<'_, PyAny>) -> PyResult<Option<Source>> {
-    (!object.is_none()).then(|| Source::register(object)).transpose()
+    if object.is_none() {
+        return Ok(None);
+    }
+    Source::register(object).map(Some)
 }
 
 /// Applies the settings that both builders have.
@@ -69,6 +72,7 @@ macro_rules! configure {
 impl Settings {
     fn build(&self, process: &'static Process) -> Result<fencelock::Client, Error> {
         let provider = self.password_source.map(|source| source.provider(process));
+
         if let [url] = self.urls.as_slice() {
             let mut builder = configure!(fencelock::Client::builder(url), self);
             if let Some(provider) = provider {
@@ -76,23 +80,28 @@ impl Settings {
             }
             return builder.build();
         }
+
         let mut builder = configure!(fencelock::Client::quorum_builder(&self.urls), self);
         if let Some(provider) = &provider {
             builder = builder.default_credentials(provider);
         }
-        match self.max_ttl {
-            Some(max_ttl) => builder.max_ttl(Duration::from_secs_f64(max_ttl)).verify_max_ttl(),
-            None => builder,
+        if let Some(max_ttl) = self.max_ttl {
+            builder = builder.max_ttl(Duration::from_secs_f64(max_ttl)).verify_max_ttl();
         }
-        .build()
+        builder.build()
     }
 
     fn namespace(&self) -> String {
         static MEMORY_STORES: AtomicU64 = AtomicU64::new(0);
-        if self.urls.iter().any(|url| url.to_ascii_lowercase().starts_with("memory:")) {
+
+        let is_in_memory =
+            self.urls.iter().any(|url| url.to_ascii_lowercase().starts_with("memory:"));
+        if is_in_memory {
             return MEMORY_STORES.fetch_add(1, Ordering::Relaxed).to_string();
         }
-        format!("{} {:?}", self.dialect.as_deref().unwrap_or("native"), self.key_prefix)
+
+        let dialect = self.dialect.as_deref().unwrap_or("native");
+        format!("{dialect} {:?}", self.key_prefix)
     }
 }
 
@@ -133,6 +142,7 @@ impl Session {
         let py = class.py();
         let lease = Arc::new(Lease::new(Process::current(py), key, grant));
         lease::remember(&mut locked(&self.leases), &lease);
+
         let guard = class.call1((Grant { lease, origin, min_hold_on_error },))?;
         // A guard can outlive its client, and its renewals may need a new connection.
         if let Some(source) = self.password_source {
@@ -157,21 +167,22 @@ impl Client {
     pub(crate) fn session(&self, py: Python<'_>) -> PyResult<Arc<Session>> {
         loop {
             let current = locked(&self.session).as_ref().map(|session| session.get().cloned());
-            match current {
-                Some(Some(session)) => return Ok(session),
-                // A test's child process must not reach the real store.
-                Some(None) if !locked(&self.replaced).is_empty() => {
-                    *locked(&self.session) = Some(Session::of(py, TestStore::new().client(), None));
-                }
-                Some(None) => {
-                    let session = Session::open(py, &self.settings)?;
-                    *locked(&self.session) = Some(session);
-                }
-                None => {
-                    let message = format!("{}: the client is closed", self.store.display);
-                    return Err(error::new(py, "Closed", &message));
-                }
+            let Some(in_this_process) = current else {
+                let message = format!("{}: the client is closed", self.store.display);
+                return Err(error::new(py, "Closed", &message));
+            };
+            if let Some(session) = in_this_process {
+                return Ok(session);
             }
+
+            // A test's child process must not reach the real store.
+            let uses_test_store = !locked(&self.replaced).is_empty();
+            let session = if uses_test_store {
+                Session::of(py, TestStore::new().client(), None)
+            } else {
+                Session::open(py, &self.settings)?
+            };
+            *locked(&self.session) = Some(session);
         }
     }
 
@@ -187,8 +198,10 @@ impl Client {
     #[new]
     fn new(py: Python<'_>, settings: Settings) -> PyResult<Self> {
         let session = Session::open(py, &settings)?;
-        let display = session.get().map(|it| it.client.store_display()).unwrap_or_default();
+        let display =
+            session.get().map(|session| session.client.store_display()).unwrap_or_default();
         let store = Arc::new(StoreId { display, namespace: settings.namespace() });
+
         log::flush(py)?;
         Ok(Self { settings, store, session: Mutex::new(Some(session)), replaced: Mutex::default() })
     }
@@ -201,10 +214,16 @@ impl Client {
     #[pyo3(name = "_start_adopt")]
     fn start_adopt(&self, py: Python<'_>, ticket: &str, kind: Py<PyAny>) -> PyResult<Operation> {
         let ticket: Ticket = ticket.parse().map_err(|invalid| error::convert(py, &invalid))?;
-        let (session, origin) = (self.session(py)?, site::line(py, 1)?);
-        let (store, names) = (Arc::clone(&self.store), ticket.names().clone());
-        let key = Key { store, names, mode: Mode::Exclusive };
-        Operation::new(py, lease::adopt(session.client.clone(), ticket), move |py, adopted| {
+        let session = self.session(py)?;
+        let origin = site::line(py, 1)?;
+        let key = Key {
+            store: Arc::clone(&self.store),
+            names: ticket.names().clone(),
+            mode: Mode::Exclusive,
+        };
+
+        let adopt = lease::adopt(session.client.clone(), ticket);
+        Operation::new(py, adopt, move |py, adopted| {
             let grant = adopted.map_err(|failure| error::convert(py, &failure))?;
             session.guard(kind.bind(py), key, grant, origin, true)
         })
@@ -213,28 +232,36 @@ impl Client {
     /// Returns an operation whose result is the holder's fields, or `None` if the lock is free.
     #[pyo3(name = "_start_inspect")]
     fn start_inspect(&self, py: Python<'_>, name: &Bound<'_, PyAny>) -> PyResult<Operation> {
-        let (name, session) = (parse_name(name)?, self.session(py)?);
+        let name = parse_name(name)?;
+        let session = self.session(py)?;
+
         let inspect = async move {
             let client = &session.client;
             let seen = client.retry_first_call(|| client.inspect(name.clone())).await;
             (seen, name)
         };
+
         Operation::new(py, inspect, |py, (seen, name)| {
             let state = seen.map_err(|failure| error::convert(py, &failure))?;
-            let holder = inspection::held(py, &name, &state)?;
-            holder.map(|holder| inspection::holder(py, holder)).transpose()?.into_py_any(py)
+            match inspection::held(py, &name, &state)? {
+                Some(holder) => inspection::holder(py, holder)?.into_py_any(py),
+                None => Ok(py.None()),
+            }
         })
     }
 
     /// Returns an operation whose result is the fields of `fencelock.Details`.
     #[pyo3(name = "_start_details")]
     fn start_details(&self, py: Python<'_>, name: &Bound<'_, PyAny>) -> PyResult<Operation> {
-        let (name, session) = (parse_name(name)?, self.session(py)?);
+        let name = parse_name(name)?;
+        let session = self.session(py)?;
+
         let read = async move {
             let client = &session.client;
             let seen = client.retry_first_call(|| client.details(name.clone())).await;
             (seen, name)
         };
+
         Operation::new(py, read, |py, (seen, name)| {
             let details = seen.map_err(|failure| error::convert(py, &failure))?;
             inspection::details(py, &name, &details)?.into_py_any(py)
@@ -254,34 +281,47 @@ impl Client {
     fn start_close(&self, py: Python<'_>) -> PyResult<Option<Operation>> {
         let closed = locked(&self.session).take();
         let Some(session) = closed.as_ref().and_then(Local::get) else { return Ok(None) };
+
         let leases = mem::take(&mut *locked(&session.leases));
-        let runs: Vec<_> = leases.iter().filter_map(|lease| lease.upgrade()?.close()).collect();
+        let mut runs = Vec::new();
+        for lease in leases.iter().filter_map(Weak::upgrade) {
+            if let Some(run) = lease.close() {
+                runs.push(run);
+            }
+        }
+
         let client = session.client.clone();
         let close = async move {
             let mut closing = std::pin::pin!(client.try_close());
             // The first poll ends every lease, so that none passes to a local waiter.
             let early = rt::once(closing.as_mut()).await;
             drop(runs);
+
             let closed = match early {
                 Some(closed) => closed,
                 None => closing.await,
             };
-            for unreleased in closed.err().into_iter().flatten() {
-                tracing::warn!("{unreleased}");
+
+            if let Err(errors) = closed {
+                for unreleased in errors {
+                    tracing::warn!("{unreleased}");
+                }
             }
         };
+
         Operation::new(py, close, |py, ()| Ok(py.None())).map(Some)
     }
 }
 
 pub(crate) fn parse_name(name: &Bound<'_, PyAny>) -> PyResult<LockName> {
-    let bytes = match (name.cast::<PyString>(), name.cast::<PyBytes>()) {
-        (Ok(text), _) => text.to_str()?.as_bytes(),
-        (_, Ok(bytes)) => bytes.as_bytes(),
-        _ => {
-            let class = name.get_type().name()?;
-            return Err(PyTypeError::new_err(format!("name must be str or bytes, not {class}")));
-        }
+    let bytes = if let Ok(text) = name.cast::<PyString>() {
+        text.to_str()?.as_bytes()
+    } else if let Ok(bytes) = name.cast::<PyBytes>() {
+        bytes.as_bytes()
+    } else {
+        let class = name.get_type().name()?;
+        return Err(PyTypeError::new_err(format!("name must be str or bytes, not {class}")));
     };
+
     LockName::new(bytes).map_err(|invalid| PyValueError::new_err(invalid.to_string()))
 }

@@ -10,21 +10,26 @@ use crate::{inspection, package};
 /// Creates an exception of the class `fencelock.<class>`.
 pub(crate) fn new(py: Python<'_>, class: &str, message: &str) -> PyErr {
     let created = package::error_class(py, class).and_then(|class| class.call1((message,)));
-    created.map_or_else(|error| error, PyErr::from_value)
+    match created {
+        Ok(exception) => PyErr::from_value(exception),
+        Err(failure) => failure,
+    }
 }
 
 pub(crate) fn lost(py: Python<'_>, message: &str, reason: LossReason) -> PyErr {
     let error = new(py, "Lost", message);
-    error.value(py).setattr("reason", reason_name(reason)).err().unwrap_or(error)
+    match error.value(py).setattr("reason", reason_name(reason)) {
+        Ok(()) => error,
+        Err(failure) => failure,
+    }
 }
 
 pub(crate) fn convert(py: Python<'_>, error: &Error) -> PyErr {
-    // The first source is the store's error, whose text is already part of the message.
-    let causes = iter::successors(error.source(), |&cause| cause.source()).skip(1);
-    let message = causes.fold(error.to_string(), |message, cause| format!("{message}: {cause}"));
+    let message = message_with_causes(error);
     if let Some(reason) = error.loss_reason() {
         return lost(py, &message, reason);
     }
+
     let class = match error.kind() {
         ErrorKind::Config => return PyValueError::new_err(message),
         ErrorKind::WaitExpired => "Busy",
@@ -35,10 +40,27 @@ pub(crate) fn convert(py: Python<'_>, error: &Error) -> PyErr {
         _ => "Error",
     };
     let converted = new(py, class, &message);
+
     let Some(holder) = error.holder() else { return converted };
-    let described =
-        inspection::holder(py, holder).and_then(|it| converted.value(py).setattr("_holder", it));
-    described.err().unwrap_or(converted)
+    let fields = match inspection::holder(py, holder) {
+        Ok(fields) => fields,
+        Err(failure) => return failure,
+    };
+    match converted.value(py).setattr("_holder", fields) {
+        Ok(()) => converted,
+        Err(failure) => failure,
+    }
+}
+
+fn message_with_causes(error: &Error) -> String {
+    // The first source is the store's error, whose text is already part of the message.
+    let causes = iter::successors(error.source(), |&cause| cause.source()).skip(1);
+
+    let mut message = error.to_string();
+    for cause in causes {
+        message = format!("{message}: {cause}");
+    }
+    message
 }
 
 fn reason_name(reason: LossReason) -> &'static str {

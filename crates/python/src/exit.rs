@@ -37,6 +37,7 @@ pub(crate) fn guarded<T>(
     if exit.thread.get().is_some_and(|exiting| *exiting != thread::current().id()) {
         return Ok(None);
     }
+
     exit.calls.fetch_add(1, Ordering::Relaxed);
     let result = call();
     exit.calls.fetch_sub(1, Ordering::Relaxed);
@@ -49,9 +50,11 @@ pub(crate) fn prepare_exit(py: Python<'_>) -> PyResult<()> {
     let process = Process::current(py);
     process.exit.thread.get_or_init(|| thread::current().id());
     process.log.stop_forwarding();
+
     let start = Instant::now();
     while process.exit.calls.load(Ordering::Relaxed) > 0 && start.elapsed() < LIMIT {
         py.detach(|| thread::sleep(Duration::from_millis(1)));
     }
+
     log::flush(py)
 }

@@ -11,10 +11,12 @@ pub(crate) fn hub(py: Python<'_>) -> PyResult<Option<Bound<'_, PyAny>>> {
 
 /// Identifies the running greenlet. A thread's main greenlet is 0, as if there were no greenlets.
 pub(crate) fn greenlet(py: Python<'_>) -> PyResult<usize> {
-    match call_if_imported(intern!(py, "greenlet"), intern!(py, "getcurrent"))? {
-        Some(current) if !current.getattr(intern!(py, "parent"))?.is_none() => {
-            Ok(current.as_ptr().addr())
-        }
-        _ => Ok(0),
+    let current = call_if_imported(intern!(py, "greenlet"), intern!(py, "getcurrent"))?;
+    let Some(current) = current else { return Ok(0) };
+
+    let is_main = current.getattr(intern!(py, "parent"))?.is_none();
+    if is_main {
+        return Ok(0);
     }
+    Ok(current.as_ptr().addr())
 }

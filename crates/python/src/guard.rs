@@ -57,7 +57,11 @@ impl Guard {
         if is_failing {
             self.record_failure();
         }
-        self.start_release(py, is_failing)?.map(|release| release.block(py)).transpose().map(drop)
+
+        if let Some(release) = self.start_release(py, is_failing)? {
+            release.block(py)?;
+        }
+        Ok(())
     }
 }
 
@@ -76,14 +80,20 @@ impl Guard {
     /// The number to send with each protected write, or `None` if the grant has none.
     #[getter]
     fn fencing_token(&self) -> Option<u64> {
-        self.lease.number.filter(|_| matches!(self.lease.key.mode, Mode::Exclusive | Mode::Write))
+        match self.lease.key.mode {
+            Mode::Exclusive | Mode::Write => self.lease.number,
+            Mode::Read | Mode::Permits { .. } => None,
+        }
     }
 
     /// A reader's number, or `None`. A resource rejects the read if it has seen a higher fencing
     /// token, and never stores this number.
     #[getter]
     fn shared_token(&self) -> Option<u64> {
-        self.lease.number.filter(|_| self.lease.key.mode == Mode::Read)
+        match self.lease.key.mode {
+            Mode::Read => self.lease.number,
+            Mode::Exclusive | Mode::Write | Mode::Permits { .. } => None,
+        }
     }
 
     /// Whether `fencelock revoke` has asked for a release. Unless `wait_revoked` has been called,
@@ -109,7 +119,11 @@ impl Guard {
     pub(crate) fn check(&self, py: Python<'_>) -> PyResult<()> {
         // Logging can be slow, so it must not come between the check and the caller's next step.
         log::flush(py)?;
-        self.lease.loss().map_or(Ok(()), |reason| Err(self.lost(py, reason)))
+
+        match self.lease.loss() {
+            Some(reason) => Err(self.lost(py, reason)),
+            None => Ok(()),
+        }
     }
 
     /// Releases the lock, and raises `Lost` if it was lost first. A second call does nothing.
@@ -146,8 +160,11 @@ impl Guard {
     /// Records that the block has raised an exception.
     #[pyo3(name = "_record_failure")]
     fn record_failure(&self) {
-        if !self.min_hold_on_error && self.lease.is_active() {
-            self.lease.view().inspect(|view| view.waive_min_hold());
+        if !self.min_hold_on_error
+            && self.lease.is_active()
+            && let Some(view) = self.lease.view()
+        {
+            view.waive_min_hold();
         }
     }
 
@@ -162,9 +179,13 @@ impl Guard {
             Holding::Closed if !is_failing => return Err(self.lost(py, LossReason::Closed)),
             Holding::Closed | Holding::Released => return Ok(None),
         };
+
         let convert = move |py: Python<'_>, released| match released {
             Err(lost) if !is_failing => Err(error::convert(py, &lost)),
-            Err(lost) if !is_logged => log::warn(py, &lost.to_string()).map(|()| py.None()),
+            Err(lost) if !is_logged => {
+                log::warn(py, &lost.to_string())?;
+                Ok(py.None())
+            }
             _ => Ok(py.None()),
         };
         Operation::new(py, run, convert).map(Some)
@@ -178,19 +199,27 @@ impl Guard {
             let message = format!("{key}: only a mutex or a write lock can be detached");
             return Err(error::new(py, "Unsupported", &message));
         }
-        let (run, view) = match (self.lease.release(), self.lease.view().cloned()) {
+
+        let holding = self.lease.release();
+        let (run, view) = match (holding, self.lease.view().cloned()) {
             (Holding::Held(run), Some(view)) => (run, view),
             (Holding::Closed, _) => return Err(self.lost(py, LossReason::Closed)),
-            _ => return Err(self.lost(py, self.lease.loss().unwrap_or(LossReason::Released))),
+            _ => {
+                let reason = self.lease.loss().unwrap_or(LossReason::Released);
+                return Err(self.lost(py, reason));
+            }
         };
+
         let detach = async move {
             let detached = view.detach_suspended().await;
             // This releases the lock unless it was detached.
             drop(run);
             detached
         };
+
         Operation::new(py, detach, |py, detached| {
-            detached.map_err(|failure| error::convert(py, &failure))?.to_text().into_py_any(py)
+            let ticket = detached.map_err(|failure| error::convert(py, &failure))?;
+            ticket.to_text().into_py_any(py)
         })
     }
 
@@ -214,10 +243,12 @@ impl Guard {
                 }
             }
         };
+
         let lease = Arc::downgrade(&self.lease);
         Operation::new(py, wait, move |py, has_ended| {
             // After a pause, the clock knows of a loss before the keeper reports it.
-            (has_ended || lease.upgrade().is_none_or(|it| it.loss().is_some())).into_py_any(py)
+            let is_over = has_ended || lease.upgrade().is_none_or(|lease| lease.loss().is_some());
+            is_over.into_py_any(py)
         })
     }
 
@@ -232,16 +263,19 @@ impl Drop for Guard {
         if !self.lease.is_active() {
             return;
         }
+
         Python::try_attach(|py| {
             // The interpreter's exit releases the guards that the program has kept.
             if exit::has_begun(py) {
                 return;
             }
+
             let warning = format!(
                 "{}: released because its guard, acquired at {}, was garbage-collected; keep the \
                  guard until the work has finished, then release it",
                 self.lease.key, self.origin
             );
+
             // A finaliser can run while an exception is on its way.
             let pending = PyErr::take(py);
             if let Err(error) = log::warn(py, &warning) {

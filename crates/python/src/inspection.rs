@@ -33,12 +33,15 @@ pub(crate) fn details<'py>(
 ) -> PyResult<Bound<'py, PyDict>> {
     let holders: Vec<_> = match held(py, name, &details.state)? {
         Some(newest) if details.shares.is_empty() => {
-            iter::once(newest).chain(newest.sharing.iter().flat_map(|it| &it.others)).collect()
+            let others = newest.sharing.iter().flat_map(|sharing| &sharing.others);
+            iter::once(newest).chain(others).collect()
         }
         _ => details.shares.iter().collect(),
     };
-    let holders = holders.into_iter().map(|it| holder(py, it));
-    let waiters = details.waiters.iter().map(|it| waiter(py, it));
+
+    let holders = holders.into_iter().map(|view| holder(py, view));
+    let waiters = details.waiters.iter().map(|view| waiter(py, view));
+
     let fields = PyDict::new(py);
     fields.set_item("holders", holders.collect::<PyResult<Vec<_>>>()?)?;
     fields.set_item("waiters", waiters.collect::<PyResult<Vec<_>>>()?)?;
@@ -62,6 +65,7 @@ fn waiter<'py>(py: Python<'py>, waiter: &WaiterView) -> PyResult<Bound<'py, PyDi
 pub(crate) fn holder<'py>(py: Python<'py>, holder: &HolderView) -> PyResult<Bound<'py, PyDict>> {
     let since = holder.since.and_then(|since| since.duration_since(SystemTime::UNIX_EPOCH).ok());
     let sharing = holder.sharing.as_deref();
+
     let fields = PyDict::new(py);
     fields.set_item("kind", holder.kind.as_str())?;
     fields.set_item("host", &holder.host)?;

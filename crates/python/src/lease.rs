@@ -35,6 +35,7 @@ pub(crate) async fn acquire(mutex: fencelock::Mutex, mode: Mode) -> Result<Uncla
     let granted = Arc::new(OnceLock::new());
     let slot = Arc::clone(&granted);
     let work = move |view| suspend(slot, view);
+
     let run: Run = match mode {
         Mode::Exclusive => Box::pin(async move { mutex.run(work).await }),
         Mode::Write => Box::pin(async move { RwLock::from_mutex(mutex).run_write(work).await }),
@@ -46,6 +47,7 @@ pub(crate) async fn acquire(mutex: fencelock::Mutex, mode: Mode) -> Result<Uncla
             semaphore.run_many(permits, |held| work(held.into_held())).await
         }),
     };
+
     start(run, &granted).await
 }
 
@@ -56,7 +58,8 @@ pub(crate) async fn adopt(client: fencelock::Client, ticket: Ticket) -> Result<U
     let guard = client.adopt_renewing(ticket).await?;
     let granted = Arc::new(OnceLock::new());
     let slot = Arc::clone(&granted);
-    start(Box::pin(guard.run_adopted(move |view| suspend(slot, view))), &granted).await
+    let run = Box::pin(guard.run_adopted(move |view| suspend(slot, view)));
+    start(run, &granted).await
 }
 
 /// Returns work that stores its view at the first poll, and ends at the second.
@@ -73,11 +76,18 @@ fn suspend(slot: Arc<OnceLock<Held>>, view: Held) -> impl Future<Output = ()> {
 
 /// Polls `run` until its work has started.
 async fn start(mut run: Run, granted: &OnceLock<Held>) -> Result<Unclaimed, Error> {
-    let view = poll_fn(|cx| match run.as_mut().poll(cx) {
-        Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-        _ => granted.get().map_or(Poll::Pending, |view| Poll::Ready(Ok(view.clone()))),
+    let started = poll_fn(|cx| {
+        if let Poll::Ready(Err(error)) = run.as_mut().poll(cx) {
+            return Poll::Ready(Err(error));
+        }
+        match granted.get() {
+            Some(view) => Poll::Ready(Ok(view.clone())),
+            None => Poll::Pending,
+        }
     });
-    Ok(Unclaimed { view: view.await?, run: Some(run) })
+
+    let view = started.await?;
+    Ok(Unclaimed { view, run: Some(run) })
 }
 
 /// A grant that has not reached Python. If its caller is cancelled now, no work was done, so
@@ -130,8 +140,16 @@ pub(crate) enum Holding {
 
 impl Lease {
     pub(crate) fn new(process: &'static Process, key: Key, mut grant: Unclaimed) -> Self {
-        let holding = Mutex::new(grant.run.take().map_or(Holding::Released, Holding::Held));
-        let state = State { view: grant.view.clone(), holding, released: Arc::default() };
+        let holding = match grant.run.take() {
+            Some(run) => Holding::Held(run),
+            None => Holding::Released,
+        };
+        let state = State {
+            view: grant.view.clone(),
+            holding: Mutex::new(holding),
+            released: Arc::default(),
+        };
+
         Self {
             key,
             number: grant.view.fencing_token().map(u64::from),
@@ -148,13 +166,14 @@ impl Lease {
 
     /// Returns `true` until the holder releases the lease, even if it is lost.
     pub(crate) fn is_active(&self) -> bool {
-        self.state.get().is_some_and(|state| matches!(*locked(&state.holding), Holding::Held(_)))
+        let Some(state) = self.state.get() else { return false };
+        matches!(*locked(&state.holding), Holding::Held(_))
     }
 
     /// Returns the code that is running a block under this lease, if any is.
     pub(crate) fn block_owner(&self) -> Option<Owner> {
         let is_running = self.is_active() && !self.has_block_ended.load(Ordering::Relaxed);
-        self.owner.get().copied().filter(|_| is_running)
+        if is_running { self.owner.get().copied() } else { None }
     }
 
     pub(crate) fn end_block(&self) {
@@ -172,14 +191,22 @@ impl Lease {
     }
 
     pub(crate) fn validity_left(&self) -> Duration {
-        self.view().filter(|_| self.is_active()).map_or(Duration::ZERO, Held::validity_left)
+        match self.view() {
+            Some(view) if self.is_active() => view.validity_left(),
+            _ => Duration::ZERO,
+        }
     }
 
     /// Returns a future that completes when the lease is lost or released, or optionally revoked.
     /// It does not keep the lease.
     pub(crate) fn ended(&self, or_revoked: bool) -> impl Future<Output = ()> + use<> {
-        let parts = self.state.get().map(|it| (it.view.clone(), Arc::clone(&it.released)));
-        let parts = parts.filter(|_| self.loss().is_none());
+        let parts = match self.state.get() {
+            Some(state) if self.loss().is_none() => {
+                Some((state.view.clone(), Arc::clone(&state.released)))
+            }
+            _ => None,
+        };
+
         async move {
             let Some((view, released)) = parts else { return };
             rt::select! {
@@ -200,7 +227,11 @@ impl Lease {
 
     /// Takes the lease from its holder, unless a `with` block is using it.
     pub(crate) fn close(&self) -> Option<Run> {
-        let state = self.state.get().filter(|_| self.owner.get().is_none())?;
+        let state = self.state.get()?;
+        if self.owner.get().is_some() {
+            return None;
+        }
+
         let mut holding = locked(&state.holding);
         match mem::replace(&mut *holding, Holding::Closed) {
             Holding::Held(run) => Some(run),

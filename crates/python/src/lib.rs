@@ -34,6 +34,7 @@ use pyo3::prelude::*;
 #[pymodule(gil_used = true)]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     package::check_interpreter(module.py())?;
+
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add_class::<client::Client>()?;
     module.add_class::<guard::Guard>()?;
@@ -43,11 +44,13 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<password::PasswordRequest>()?;
     module.add_class::<testing::Connection>()?;
     module.add_class::<testing::TestStore>()?;
+
     module.add_function(wrap_pyfunction!(package::install, module)?)?;
     module.add_function(wrap_pyfunction!(package::share_errors, module)?)?;
     module.add_function(wrap_pyfunction!(password::take, module)?)?;
     module.add_function(wrap_pyfunction!(log::flush, module)?)?;
     module.add_function(wrap_pyfunction!(exit::prepare_exit, module)?)?;
+
     log::subscribe();
     Ok(())
 }

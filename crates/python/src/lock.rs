@@ -35,11 +35,14 @@ struct Options {
 
 impl Options {
     fn mode(&self) -> Mode {
-        match (self.semaphore, self.is_reader) {
-            (Some((limit, permits)), _) => Mode::Permits { limit, permits },
-            (None, Some(true)) => Mode::Read,
-            (None, Some(false)) => Mode::Write,
-            (None, None) => Mode::Exclusive,
+        if let Some((limit, permits)) = self.semaphore {
+            return Mode::Permits { limit, permits };
+        }
+
+        match self.is_reader {
+            Some(true) => Mode::Read,
+            Some(false) => Mode::Write,
+            None => Mode::Exclusive,
         }
     }
 
@@ -50,17 +53,23 @@ impl Options {
         } else if let Some(wait) = self.wait {
             mutex = mutex.wait(Duration::from_secs_f64(wait));
         }
+
         if let Some(min_hold) = self.min_hold {
             mutex = mutex.min_hold(Duration::from_secs_f64(min_hold));
         }
         if let Some(max_hold) = self.max_hold {
             mutex = mutex.max_hold(Duration::from_secs_f64(max_hold));
         }
+
         // Zero is no floor, and `Options` has checked the upper limit.
         if let Ok(floor) = FencingToken::new(self.floor) {
             mutex = mutex.floor(floor);
         }
-        self.metadata.iter().fold(mutex, |mutex, (key, value)| mutex.metadata(key, value))
+
+        for (key, value) in &self.metadata {
+            mutex = mutex.metadata(key, value);
+        }
+        mutex
     }
 }
 
@@ -84,6 +93,7 @@ impl Lock {
         for name in options.getattr(intern!(name.py(), "more_names"))?.try_iter()? {
             names.push(parse_name(&name?)?);
         }
+
         let options: Options = options.extract()?;
         let names = Names::new(names).map_err(|error| PyValueError::new_err(error.to_string()))?;
         let key = Key { store: Arc::clone(&client.get().store), names, mode: options.mode() };
@@ -104,14 +114,20 @@ impl Lock {
 
     fn __enter__<'py>(this: &Bound<'py, Self>) -> PyResult<Bound<'py, Guard>> {
         let py = this.py();
-        let (site, owner) = (Site::of_enter(py, 0)?, Owner::of_block(py, None)?);
+        let site = Site::of_enter(py, 0)?;
+        let owner = Owner::of_block(py, None)?;
+
         let guard = Self::acquire(this)?.into_bound(py).cast_into::<Guard>()?;
         guard.get().begin_block(py, owner)?;
+
         // Python 3.14 raises a pending exception after this returns but before the block starts,
         // and then never calls `__exit__`. Raising it here leaves only a very short gap.
-        if py.version_info() >= (3, 14) && py.version_info() < (3, 15) {
-            operation::raise_pending(py).inspect_err(|_| guard.get().abandon())?;
+        let is_python_3_14 = py.version_info() >= (3, 14) && py.version_info() < (3, 15);
+        if is_python_3_14 && let Err(pending) = operation::raise_pending(py) {
+            guard.get().abandon();
+            return Err(pending);
         }
+
         this.get().blocks.push(site, guard.clone().unbind());
         Ok(guard)
     }
@@ -123,12 +139,22 @@ impl Lock {
         _value: &Bound<'_, PyAny>,
         _traceback: &Bound<'_, PyAny>,
     ) -> PyResult<()> {
-        let (py, is_failing) = (kind.py(), !kind.is_none());
+        let py = kind.py();
+        let is_failing = !kind.is_none();
         let Ending(guard, may_release, lost) = self.blocks.pop(py, &Site::of_exit(py, 0)?, None)?;
-        if let Some(guard) = guard.filter(|_| may_release) {
+
+        if let Some(guard) = guard
+            && may_release
+        {
             guard.get().exit(py, is_failing)?;
         }
-        lost.filter(|_| !is_failing).map_or(Ok(()), |lost| lost.get().check(py))
+
+        if let Some(lost) = lost
+            && !is_failing
+        {
+            lost.get().check(py)?;
+        }
+        Ok(())
     }
 
     fn __repr__(&self) -> String {
@@ -146,20 +172,27 @@ impl Lock {
         once: bool,
         task: Option<usize>,
     ) -> PyResult<Operation> {
-        let (py, Self { client, key, options, .. }) = (this.py(), this.get());
+        let py = this.py();
+        let Self { client, key, options, .. } = this.get();
         let session = client.get().session(py)?;
+
         // One attempt at a further share can succeed, and cannot deadlock.
         let is_waiting = !once && options.wait != Some(0.0);
         nesting::check(py, key, is_waiting, task)?;
-        if !once && options.wait.is_none() && task.is_none() {
+
+        let is_unlimited = !once && options.wait.is_none();
+        if is_unlimited && task.is_none() {
             nesting::check_tasks(py, key)?;
         }
+
         let mutex = options.apply(session.client.mutexes(&key.names), once);
         // Each copy of the package has its own class.
         let class = this.getattr(intern!(py, "_guard_class"))?.unbind();
         // An asynchronous call comes through a method of the package.
-        let origin = site::line(py, usize::from(task.is_some()))?;
-        let (key, min_hold_on_error) = (key.clone(), options.min_hold_on_error);
+        let caller_depth = if task.is_some() { 1 } else { 0 };
+        let origin = site::line(py, caller_depth)?;
+        let key = key.clone();
+        let min_hold_on_error = options.min_hold_on_error;
 
         let mode = key.mode;
         let acquire = async move {
@@ -168,6 +201,7 @@ impl Lock {
             }
             mutex.client().retry_first_call(|| lease::acquire(mutex.clone(), mode)).await
         };
+
         Operation::new(py, acquire, move |py, granted| match granted {
             Ok(grant) => session.guard(class.bind(py), key, grant, origin, min_hold_on_error),
             Err(busy) if once && busy.is_wait_expired() => Ok(py.None()),
@@ -178,13 +212,15 @@ impl Lock {
     /// Keeps the guard of a block that has started.
     #[pyo3(name = "_push")]
     fn push(&self, py: Python<'_>, guard: Py<Guard>) -> PyResult<()> {
-        self.blocks.push(Site::of_enter(py, 1)?, guard);
+        let site = Site::of_enter(py, 1)?;
+        self.blocks.push(site, guard);
         Ok(())
     }
 
     /// Ends the caller's block.
     #[pyo3(name = "_pop")]
     fn pop(&self, py: Python<'_>, task: usize) -> PyResult<Ending> {
-        self.blocks.pop(py, &Site::of_exit(py, 1)?, Some(task))
+        let site = Site::of_exit(py, 1)?;
+        self.blocks.pop(py, &site, Some(task))
     }
 }

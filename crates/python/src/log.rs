@@ -42,6 +42,7 @@ impl Log {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
+
         warnings.push_back(warning);
         drop(warnings);
         self.wake();
@@ -56,23 +57,32 @@ impl Log {
     }
 
     fn pop(&self) -> Option<String> {
-        locked(&self.warnings).pop_front().or_else(|| {
-            let dropped = self.dropped.swap(0, Ordering::Relaxed);
-            (dropped > 0).then(|| format!("{dropped} more warnings were dropped"))
-        })
+        let mut warnings = locked(&self.warnings);
+        if let Some(warning) = warnings.pop_front() {
+            return Some(warning);
+        }
+
+        let dropped = self.dropped.swap(0, Ordering::Relaxed);
+        if dropped == 0 {
+            return None;
+        }
+        Some(format!("{dropped} more warnings were dropped"))
     }
 
     /// Starts the package's thread, unless it is running.
     pub(crate) fn start_forwarding(&self, py: Python<'_>) -> PyResult<()> {
-        if self.is_forwarding.swap(true, Ordering::Relaxed) || exit::has_begun(py) {
+        let was_forwarding = self.is_forwarding.swap(true, Ordering::Relaxed);
+        if was_forwarding || exit::has_begun(py) {
             return Ok(());
         }
+
         let start = || {
-            let pair = UnixStream::pair()?;
-            pair.1.set_nonblocking(true)?;
-            let descriptor = self.wakeup.get_or_init(|| pair).0.as_raw_fd();
-            Package::get()?.forward_warnings.call1(py, (descriptor,))
+            let (reader, writer) = UnixStream::pair()?;
+            writer.set_nonblocking(true)?;
+            let (reader, _) = self.wakeup.get_or_init(|| (reader, writer));
+            Package::get()?.forward_warnings.call1(py, (reader.as_raw_fd(),))
         };
+
         let started = exit::guarded(py, start);
         self.is_forwarding.store(started.is_ok(), Ordering::Relaxed);
         started.map(drop)
@@ -89,9 +99,19 @@ impl Log {
 #[pyfunction(name = "flush_warnings")]
 pub(crate) fn flush(py: Python<'_>) -> PyResult<()> {
     let log = &Process::current(py).log;
-    let next = || log.pop().map_or(Ok(false), |warning| emit(py, &warning).map(|()| true));
-    while exit::guarded(py, next)? == Some(true) {}
-    Ok(())
+    loop {
+        let emitted = exit::guarded(py, || emit_next(py, log))?;
+        if emitted != Some(true) {
+            return Ok(());
+        }
+    }
+}
+
+/// Logs the oldest buffered warning, or returns `false` if there is none.
+fn emit_next(py: Python<'_>, log: &Log) -> PyResult<bool> {
+    let Some(warning) = log.pop() else { return Ok(false) };
+    emit(py, &warning)?;
+    Ok(true)
 }
 
 /// Logs a warning on this thread, before returning.
@@ -125,13 +145,15 @@ impl Subscriber for Collector {
     }
 
     fn event(&self, event: &Event<'_>) {
-        let (mut message, mut fields) = (String::new(), String::new());
+        let mut message = String::new();
+        let mut fields = String::new();
         event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
             let _infallible = match field.name() {
                 "message" => write!(message, "{value:?}"),
                 name => write!(fields, " {name}={value:?}"),
             };
         });
+
         if let Some(process) = Process::find() {
             process.log.push(message + &fields);
         }

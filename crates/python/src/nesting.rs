@@ -45,6 +45,7 @@ impl Key {
             (Mode::Permits { .. }, _) | (_, Mode::Permits { .. }) => false,
             _ => true,
         };
+
         let is_held = |name| self.names.as_slice().binary_search(name).is_ok();
         conflicts && self.store == other.store && other.names.iter().any(is_held)
     }
@@ -80,21 +81,35 @@ impl Owner {
 
     /// Returns the owner of a block. A synchronous block in a coroutine belongs to its task.
     pub(crate) fn of_block(py: Python<'_>, mut task: Option<usize>) -> PyResult<Self> {
-        let asyncio = intern!(py, "asyncio");
-        if task.is_none() && call_if_imported(asyncio, intern!(py, "_get_running_loop"))?.is_some()
-        {
-            let current =
-                exit::guarded(py, || call_if_imported(asyncio, intern!(py, "current_task")));
-            task = current?.flatten().map(|task| task.as_ptr().addr());
+        if task.is_none() {
+            task = running_task(py)?;
         }
         Self::current(py, task)
     }
 
     /// Returns `true` if this owner's block cannot end while `waiter` waits.
     fn is_blocked_by(self, waiter: Self) -> bool {
-        let are_two_tasks = self.task.zip(waiter.task).is_some_and(|(one, other)| one != other);
-        (self.thread, self.greenlet) == (waiter.thread, waiter.greenlet) && !are_two_tasks
+        if self.thread != waiter.thread || self.greenlet != waiter.greenlet {
+            return false;
+        }
+
+        match (self.task, waiter.task) {
+            (Some(own_task), Some(waiting_task)) => own_task == waiting_task,
+            _ => true,
+        }
     }
+}
+
+/// Returns the `id` of the asyncio task that this thread is running, if any.
+fn running_task(py: Python<'_>) -> PyResult<Option<usize>> {
+    let asyncio = intern!(py, "asyncio");
+    let has_loop = call_if_imported(asyncio, intern!(py, "_get_running_loop"))?.is_some();
+    if !has_loop {
+        return Ok(None);
+    }
+
+    let current = exit::guarded(py, || call_if_imported(asyncio, intern!(py, "current_task")))?;
+    Ok(current.flatten().map(|task| task.as_ptr().addr()))
 }
 
 /// The value of the context variable. Leaving a block does not update it, because that can happen
@@ -106,7 +121,9 @@ fn enclosing(py: Python<'_>) -> PyResult<Vec<Arc<Lease>>> {
     let variable = Package::get()?.enclosing.bind(py);
     let value = variable.call_method1(intern!(py, "get"), (py.None(),))?;
     let Ok(blocks) = value.cast::<Enclosing>() else { return Ok(Vec::new()) };
-    Ok(blocks.get().0.iter().filter_map(Weak::upgrade).filter(|it| it.is_active()).collect())
+
+    let leases = blocks.get().0.iter().filter_map(Weak::upgrade);
+    Ok(leases.filter(|lease| lease.is_active()).collect())
 }
 
 thread_local! {
@@ -120,11 +137,14 @@ pub(crate) fn enter(py: Python<'_>, lease: &Arc<Lease>, owner: Owner) -> PyResul
         let message = format!("{}: its guard was already used in a `with` block", lease.key);
         return Err(error::new(py, "AlreadyHeld", &message));
     }
+
     if owner.task.is_some() {
         OF_TASKS.with_borrow_mut(|leases| lease::remember(leases, lease));
     }
-    let blocks = Enclosing(enclosing(py)?.iter().chain([lease]).map(Arc::downgrade).collect());
-    Package::get()?.enclosing.call_method1(py, intern!(py, "set"), (blocks,))?;
+
+    let leases = enclosing(py)?.iter().chain([lease]).map(Arc::downgrade).collect();
+    let variable = &Package::get()?.enclosing;
+    variable.call_method1(py, intern!(py, "set"), (Enclosing(leases),))?;
     Ok(())
 }
 
@@ -135,7 +155,11 @@ pub(crate) fn check(
     is_waiting: bool,
     task: Option<usize>,
 ) -> PyResult<()> {
-    for lease in enclosing(py)?.iter().filter(|lease| lease.key.blocks(key, is_waiting)) {
+    for lease in &enclosing(py)? {
+        if !lease.key.blocks(key, is_waiting) {
+            continue;
+        }
+
         let waiter = Owner::current(py, task)?;
         if lease.block_owner().is_some_and(|owner| owner.is_blocked_by(waiter)) {
             let message = format!(
@@ -152,10 +176,15 @@ pub(crate) fn check(
 pub(crate) fn check_tasks(py: Python<'_>, key: &Key) -> PyResult<()> {
     // A finaliser can acquire a lock after its thread's variables have gone.
     let leases = OF_TASKS.try_with(|leases| leases.borrow().clone()).unwrap_or_default();
+
     let mut stopped_permits = 0_u32;
     for lease in leases.iter().filter_map(Weak::upgrade) {
         let is_in_the_way = lease.key.blocks(key, true) && lease.loss().is_none();
-        let Some(owner) = lease.block_owner().filter(|_| is_in_the_way) else { continue };
+        if !is_in_the_way {
+            continue;
+        }
+        let Some(owner) = lease.block_owner() else { continue };
+
         let is_needed = match (lease.key.mode, key.mode) {
             (Mode::Permits { permits: held, .. }, Mode::Permits { limit, permits }) => {
                 stopped_permits = stopped_permits.saturating_add(held);
@@ -163,6 +192,7 @@ pub(crate) fn check_tasks(py: Python<'_>, key: &Key) -> PyResult<()> {
             }
             _ => lease.key.blocks(key, false),
         };
+
         if is_needed && owner.is_blocked_by(Owner::current(py, None)?) {
             let message = format!(
                 "{key}: already held by a task of this thread's event loop, which a synchronous \

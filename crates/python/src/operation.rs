@@ -15,13 +15,14 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{
-        Arc, Condvar, Mutex, PoisonError, Weak,
+        Arc, Condvar, Mutex, Weak,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
     time::Duration,
 };
 
+use fencelock::store::rt::IgnorePoison;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;
 
@@ -62,13 +63,16 @@ impl Task {
     /// Polls the future, and returns `true` if this completed it.
     fn poll(self: &Arc<Self>, state: &mut State) -> bool {
         let Some(future) = &mut state.future else { return false };
+
         let waker = Waker::from(Arc::clone(self));
         let poll = AssertUnwindSafe(|| future.as_mut().poll(&mut Context::from_waker(&waker)));
-        state.output = Some(match catch_unwind(poll) {
+        let output: Output = match catch_unwind(poll) {
             Ok(Poll::Pending) => return false,
             Ok(Poll::Ready(output)) => output,
             Err(_panic) => Box::new(|py| Err(error::new(py, "Error", "the operation panicked"))),
-        });
+        };
+
+        state.output = Some(output);
         state.future = None;
         true
     }
@@ -85,21 +89,26 @@ impl Task {
     /// Waits for one check interval at most, and returns `true` if the future is complete.
     fn wait(&self) -> bool {
         let is_pending = |state: &mut State| state.future.is_some();
-        let waited =
-            self.finished.wait_timeout_while(locked(&self.state), CHECK_INTERVAL, is_pending);
-        waited.unwrap_or_else(PoisonError::into_inner).0.future.is_none()
+        let state = locked(&self.state);
+        let (state, _) =
+            self.finished.wait_timeout_while(state, CHECK_INTERVAL, is_pending).ignore_poison();
+        state.future.is_none()
     }
 
     fn resume(self: &Arc<Self>) {
         self.is_scheduled.swap(false, Ordering::AcqRel);
+
         let mut state = locked(&self.state);
-        if self.poll(&mut state) {
-            let listener = state.listener.take();
-            drop(state);
-            match listener {
-                Some((completions, key)) => completions.push(key),
-                None => self.finished.notify_all(),
-            }
+        let has_completed = self.poll(&mut state);
+        if !has_completed {
+            return;
+        }
+        let listener = state.listener.take();
+        drop(state);
+
+        match listener {
+            Some((completions, key)) => completions.push(key),
+            None => self.finished.notify_all(),
         }
     }
 }
@@ -107,7 +116,8 @@ impl Task {
 impl Wake for Task {
     fn wake(self: Arc<Self>) {
         // Replies arrive on the runtime's thread, where spawning makes no system call.
-        if !self.is_scheduled.swap(true, Ordering::AcqRel) {
+        let was_scheduled = self.is_scheduled.swap(true, Ordering::AcqRel);
+        if !was_scheduled {
             self.runtime.spawn(async move { self.resume() });
         }
     }
@@ -129,10 +139,12 @@ impl Operation {
             let output = future.await;
             Box::new(move |py: Python<'_>| convert(py, output)) as Output
         });
+
         let runtime = process.runtime(py).map_err(|cause| {
             error::new(py, "Error", &format!("failed to start the I/O thread: {cause}"))
         })?;
         process.log.start_forwarding(py)?;
+
         let task = Task {
             runtime,
             state: Mutex::new(State { future: Some(future), ..State::default() }),
@@ -151,14 +163,17 @@ impl Operation {
     fn block_thread(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let task = self.task(py)?;
         let mut is_complete = py.detach(|| task.start(None) || task.wait());
+
         while !is_complete {
             raise_pending(py)?;
             log::flush(py)?;
             password::serve(py)?;
+
             // A signal handler may have forked.
             let task = self.task(py)?;
             is_complete = py.detach(|| task.wait());
         }
+
         self.result(py)
     }
 
@@ -177,6 +192,7 @@ impl Operation {
             Some(hub) => Package::get()?.wait_on_hub.call1(py, (hub, this)),
             None => this.get().block_thread(py),
         };
+
         // A traceback can keep the operation alive.
         this.get().cancel();
         result
@@ -185,15 +201,20 @@ impl Operation {
     /// Starts the operation. Returns `True` if it is complete, or else reports `key` when it is.
     fn start(&self, py: Python<'_>, notifier: &Notifier, key: usize) -> PyResult<bool> {
         let task = self.task(py)?;
-        let listener = notifier.completions.get().map(|it| (Arc::clone(it), key));
+        let listener = notifier.completions.get().map(|completions| (Arc::clone(completions), key));
         Ok(py.detach(|| task.start(listener)))
     }
 
     /// Takes the result of a complete operation.
     fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         log::flush(py)?;
-        let output = locked(&self.task(py)?.state).output.take();
-        output.ok_or_else(|| error::new(py, "Error", "the operation has no result"))?(py)
+
+        let task = self.task(py)?;
+        let output = locked(&task.state).output.take();
+        match output {
+            Some(convert) => convert(py),
+            None => Err(error::new(py, "Error", "the operation has no result")),
+        }
     }
 
     /// Stops the operation, and releases any lock that it acquired but has not returned.
@@ -226,6 +247,7 @@ impl Completions {
         keys.push(key);
         let is_first = keys.len() == 1;
         drop(keys);
+
         if is_first {
             self.wake();
         }
@@ -244,13 +266,16 @@ pub(crate) struct Notifiers(Mutex<Vec<Weak<Completions>>>);
 impl Notifiers {
     fn add(&self, completions: &Arc<Completions>) {
         let mut all = locked(&self.0);
-        all.retain(|it| it.strong_count() > 0);
+        all.retain(|weak| weak.strong_count() > 0);
         all.push(Arc::downgrade(completions));
     }
 
     /// Makes every event loop look for password requests.
     pub(crate) fn wake(&self) {
-        locked(&self.0).iter().filter_map(Weak::upgrade).for_each(|it| it.wake());
+        let all = locked(&self.0);
+        for completions in all.iter().filter_map(Weak::upgrade) {
+            completions.wake();
+        }
     }
 }
 
@@ -269,6 +294,7 @@ impl Notifier {
         reader.set_nonblocking(true)?;
         writer.set_nonblocking(true)?;
         let descriptor = reader.as_raw_fd();
+
         let completions = Arc::new(Completions { keys: Mutex::default(), reader, writer });
         let process = Process::current(py);
         process.notifiers.add(&completions);
@@ -288,8 +314,13 @@ impl Notifier {
     fn take(&self, py: Python<'_>) -> PyResult<Vec<usize>> {
         let Some(completions) = self.completions.get() else { return Ok(Vec::new()) };
         let _read = (&completions.reader).read(&mut [0; 64]);
-        // After an interruption, the keys must be announced again.
-        password::serve(py).inspect_err(|_| completions.wake())?;
+
+        if let Err(interruption) = password::serve(py) {
+            // After an interruption, the keys must be announced again.
+            completions.wake();
+            return Err(interruption);
+        }
+
         Ok(mem::take(&mut *locked(&completions.keys)))
     }
 }

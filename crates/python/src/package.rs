@@ -47,7 +47,8 @@ fn incomplete() -> PyErr {
 
 /// Returns the exception class `fencelock.<name>`.
 pub(crate) fn error_class<'py>(py: Python<'py>, name: &str) -> PyResult<Bound<'py, PyAny>> {
-    ERRORS.get().ok_or_else(incomplete)?.bind(py).as_any().get_item(name)
+    let classes = ERRORS.get().ok_or_else(incomplete)?;
+    classes.bind(py).as_any().get_item(name)
 }
 
 /// Calls a function if its module has been imported, and returns its result unless that is `None`.
@@ -55,20 +56,24 @@ pub(crate) fn call_if_imported<'py>(
     module: &Bound<'py, PyString>,
     function: &Bound<'py, PyString>,
 ) -> PyResult<Option<Bound<'py, PyAny>>> {
-    let Some(module) = Package::get()?.modules.bind(module.py()).get_item(module)? else {
-        return Ok(None);
-    };
+    let modules = Package::get()?.modules.bind(module.py());
+    let Some(module) = modules.get_item(module)? else { return Ok(None) };
     let Some(function) = module.getattr_opt(function)? else { return Ok(None) };
-    Ok(Some(function.call0()?).filter(|result| !result.is_none()))
+
+    let result = function.call0()?;
+    if result.is_none() { Ok(None) } else { Ok(Some(result)) }
 }
 
 /// Fails if another interpreter has imported this module, because statics hold its objects.
 pub(crate) fn check_interpreter(py: Python<'_>) -> PyResult<()> {
     static SYS: OnceLock<Py<PyModule>> = OnceLock::new();
+
     let sys = py.import("sys")?;
-    if SYS.get_or_init(|| sys.clone().unbind()).is(&sys) {
+    let first_sys = SYS.get_or_init(|| sys.clone().unbind());
+    if first_sys.is(&sys) {
         return Ok(());
     }
+
     Err(PyImportError::new_err(
         "fencelock cannot be imported by a second interpreter of one process; use processes \
          instead of subinterpreters",

@@ -44,6 +44,7 @@ impl Source {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let source = Self(NEXT.fetch_add(1, Ordering::Relaxed));
         let weak = PyWeakrefReference::new(object)?.unbind();
+
         let mut sources = locked(&SOURCES);
         sources.retain(|_, weak| weak.bind(object.py()).upgrade().is_some());
         sources.insert(source, weak);
@@ -61,6 +62,7 @@ impl Source {
             process.password_requests.push(self, reply);
             process.log.wake();
             process.notifiers.wake();
+
             let password = answer.await.map_err(|_| "the password function did not return")??;
             Ok::<_, String>(Credentials::new(password).expires_in(LIFETIME))
         })
@@ -87,7 +89,9 @@ pub(crate) struct PasswordRequest(Local<Mutex<Option<Reply>>>);
 
 impl PasswordRequest {
     fn reply(&self, result: Result<String, String>) {
-        if let Some(reply) = self.0.get().and_then(|reply| locked(reply).take()) {
+        let Some(slot) = self.0.get() else { return };
+        let reply = locked(slot).take();
+        if let Some(reply) = reply {
             let _timed_out = reply.send(result);
         }
     }
@@ -109,8 +113,14 @@ impl PasswordRequest {
 pub(crate) fn take(py: Python<'_>) -> Vec<(Bound<'_, PyAny>, PasswordRequest)> {
     let process = Process::current(py);
     let requests = mem::take(&mut *locked(&process.password_requests.0));
-    let request = |reply| PasswordRequest(Local::new(process, Mutex::new(Some(reply))));
-    requests.into_iter().filter_map(|(it, reply)| Some((it.object(py)?, request(reply)))).collect()
+
+    let mut taken = Vec::new();
+    for (source, reply) in requests {
+        let Some(object) = source.object(py) else { continue };
+        let slot = Local::new(process, Mutex::new(Some(reply)));
+        taken.push((object, PasswordRequest(slot)));
+    }
+    taken
 }
 
 /// Starts to answer any pending requests, for a caller that is waiting.

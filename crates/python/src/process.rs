@@ -3,11 +3,11 @@
 use std::{
     future::pending,
     io, iter, mem,
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Mutex, MutexGuard, OnceLock},
     thread,
 };
 
-use fencelock::store::rt;
+use fencelock::store::rt::{self, IgnorePoison};
 use pyo3::Python;
 use tokio::runtime::{Builder, Handle};
 
@@ -54,8 +54,10 @@ impl Process {
         if let Some(handle) = self.runtime.get() {
             return Ok(handle);
         }
+
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
+
         let thread = thread::Builder::new().name("fencelock-io".to_owned());
         thread.spawn(move || runtime.block_on(pending::<()>()))?;
         Ok(self.runtime.get_or_init(|| handle))
@@ -76,7 +78,10 @@ impl<T> Local<T> {
 
     /// Returns the value, unless it belongs to a parent process.
     pub(crate) fn get(&self) -> Option<&T> {
-        self.value.as_ref().filter(|_| !self.process.is_inherited())
+        if self.process.is_inherited() {
+            return None;
+        }
+        self.value.as_ref()
     }
 }
 
@@ -93,5 +98,5 @@ impl<T> Drop for Local<T> {
 
 /// Locks a mutex, ignoring poison.
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().ignore_poison()
 }

@@ -21,10 +21,13 @@ fn frame(py: Python<'_>, depth: usize) -> PyResult<Option<Bound<'_, PyAny>>> {
 /// Returns `file:line` for the caller, or for the frame `depth` levels above it.
 pub(crate) fn line(py: Python<'_>, depth: usize) -> PyResult<String> {
     let Some(frame) = frame(py, depth)? else { return Ok("an unknown line".to_owned()) };
-    let file = frame.getattr(intern!(py, "f_code"))?.getattr(intern!(py, "co_filename"))?;
+    let code = frame.getattr(intern!(py, "f_code"))?;
+    let file = code.getattr(intern!(py, "co_filename"))?;
     // Formatting the object instead would run signal handlers and swallow their exceptions.
-    let line = frame.getattr(intern!(py, "f_lineno"))?.extract::<Option<u32>>()?.unwrap_or(0);
-    Ok(format!("{}:{line}", file.cast::<PyString>()?.to_string_lossy()))
+    let line: Option<u32> = frame.getattr(intern!(py, "f_lineno"))?.extract()?;
+
+    let file = file.cast::<PyString>()?.to_string_lossy();
+    Ok(format!("{file}:{}", line.unwrap_or(0)))
 }
 
 /// What called `__enter__` or `__exit__`. It keeps none of the program's objects alive, because
@@ -62,29 +65,40 @@ impl Site {
 
     fn new(mut next: Option<Bound<'_, PyAny>>, is_enter: bool) -> PyResult<Self> {
         let mut site = Self::default();
-        while let Some(frame) = next.take().filter(|frame| !frame.is_none()) {
+
+        while let Some(frame) = next.take() {
+            // The outermost frame's `f_back` is Python's `None`.
+            if frame.is_none() {
+                break;
+            }
+
             let py = frame.py();
             let code = frame.getattr(intern!(py, "f_code"))?;
             if !is_enter || is_starting_with(&frame, &code)? {
                 let line = frame.getattr(intern!(py, "f_lineno"))?.extract()?;
-                let (frame, code) = (frame.as_ptr().addr(), code.as_ptr().addr());
-                site.scopes.push(Scope::Statement { frame, code, line });
+                site.scopes.push(Scope::Statement {
+                    frame: frame.as_ptr().addr(),
+                    code: code.as_ptr().addr(),
+                    line,
+                });
                 if is_enter {
                     break;
                 }
             }
+
             let name = code.getattr(intern!(py, "co_name"))?;
             let name = name.cast::<PyString>()?.to_string_lossy();
             if let Some(callbacks) = stack_callbacks(&frame, &code, &name) {
                 site.scopes.push(Scope::Stack(callbacks.as_ptr().addr()));
             } else if matches!(&*name, "__enter__" | "__exit__" | "__aenter__" | "__aexit__") {
                 if !site.is_wrapped {
-                    let weak = receiver(&frame, &code).and_then(|it| PyWeakrefReference::new(&it));
-                    (site.wrapper, site.is_wrapped) = (weak.ok().map(Bound::unbind), true);
+                    site.wrapper = weak_receiver(&frame, &code);
+                    site.is_wrapped = true;
                 }
                 next = Some(frame.getattr(intern!(py, "f_back"))?);
             }
         }
+
         Ok(site)
     }
 
@@ -102,18 +116,25 @@ impl Site {
 
     pub(crate) fn shares_wrapper(&self, other: &Self) -> bool {
         // CPython has one weak reference without a callback for each living object.
-        self.wrapper.as_ref().zip(other.wrapper.as_ref()).is_some_and(|(one, other)| one.is(other))
+        match (&self.wrapper, &other.wrapper) {
+            (Some(one), Some(other)) => one.is(other),
+            _ => false,
+        }
     }
 }
 
 /// Returns `true` if `frame` is at the start of a `with` or `async with` statement.
 fn is_starting_with(frame: &Bound<'_, PyAny>, code: &Bound<'_, PyAny>) -> PyResult<bool> {
-    let (py, names) = (frame.py(), &Package::get()?.opcode_names);
+    let py = frame.py();
+    let names = &Package::get()?.opcode_names;
+
     let offset: isize = frame.getattr(intern!(py, "f_lasti"))?.extract()?;
     let bytecode = code.getattr(intern!(py, "co_code"))?.cast_into::<PyBytes>()?;
     let executed = bytecode.as_bytes().get(..=offset.unsigned_abs()).unwrap_or_default();
+
     for opcode in executed.iter().step_by(2).rev() {
-        match names.get(usize::from(*opcode)).map_or("", String::as_str) {
+        let name = names.get(usize::from(*opcode)).map_or("", String::as_str);
+        match name {
             "SETUP_WITH" | "BEFORE_WITH" | "BEFORE_ASYNC_WITH" | "LOAD_SPECIAL" => return Ok(true),
             // These call the method and await its result.
             "CALL" | "GET_AWAITABLE" | "SEND" | "YIELD_FROM" | "CACHE" | "EXTENDED_ARG" => {}
@@ -134,6 +155,16 @@ fn receiver<'py>(
     frame.getattr(intern!(py, "f_locals"))?.get_item(name)
 }
 
+/// Returns a weak reference to the `self` of the method that runs in `frame`, if it allows one.
+fn weak_receiver<'py>(
+    frame: &Bound<'py, PyAny>,
+    code: &Bound<'py, PyAny>,
+) -> Option<Py<PyWeakrefReference>> {
+    let object = receiver(frame, code).ok()?;
+    let weak = PyWeakrefReference::new(&object).ok()?;
+    Some(weak.unbind())
+}
+
 /// Returns the callbacks of the `ExitStack` or `AsyncExitStack` whose method `name` runs in `frame`.
 fn stack_callbacks<'py>(
     frame: &Bound<'py, PyAny>,
@@ -144,9 +175,14 @@ fn stack_callbacks<'py>(
     if !matches!(name, "enter_context" | "enter_async_context" | "__exit__" | "__aexit__") {
         return None;
     }
-    let module = frame.getattr(intern!(py, "f_globals")).ok()?.get_item(intern!(py, "__name__"));
-    if !module.ok()?.eq(intern!(py, "contextlib")).ok()? {
+
+    let globals = frame.getattr(intern!(py, "f_globals")).ok()?;
+    let module = globals.get_item(intern!(py, "__name__")).ok()?;
+    let is_contextlib = module.eq(intern!(py, "contextlib")).ok()?;
+    if !is_contextlib {
         return None;
     }
-    receiver(frame, code).ok()?.getattr(intern!(py, "_exit_callbacks")).ok()
+
+    let stack = receiver(frame, code).ok()?;
+    stack.getattr(intern!(py, "_exit_callbacks")).ok()
 }

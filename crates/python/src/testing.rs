@@ -36,15 +36,21 @@ impl TestStore {
     }
 
     fn lose(&self, py: Python<'_>, name: &Bound<'_, PyAny>) -> PyResult<bool> {
-        Ok(self.store(py)?.lose(parse_name(name)?))
+        let store = self.store(py)?;
+        let name = parse_name(name)?;
+        Ok(store.lose(name))
     }
 
     /// Returns an operation whose result is `True` if the name was held.
     fn start_revoke(&self, py: Python<'_>, name: &Bound<'_, PyAny>) -> PyResult<Operation> {
-        let (name, operator) = (parse_name(name)?, self.store(py)?.client());
-        Operation::new(py, async move { operator.revoke(name).await }, |py, revoked| {
+        let name = parse_name(name)?;
+        let operator = self.store(py)?.client();
+
+        let revoke = async move { operator.revoke(name).await };
+        Operation::new(py, revoke, |py, revoked| {
             let revoked = revoked.map_err(|failure| error::convert(py, &failure))?;
-            (revoked != Revoked::WasFree).into_py_any(py)
+            let was_held = revoked != Revoked::WasFree;
+            was_held.into_py_any(py)
         })
     }
 }
@@ -56,10 +62,11 @@ pub(crate) struct Connection(Local<(fencelock::testing::TestStore, fencelock::Cl
 #[pymethods]
 impl Connection {
     fn set_reachable(&self, is_reachable: bool) {
-        match self.0.get() {
-            Some((store, replica)) if is_reachable => store.reconnect(replica),
-            Some((store, replica)) => store.disconnect(replica),
-            None => {}
+        let Some((store, replica)) = self.0.get() else { return };
+        if is_reachable {
+            store.reconnect(replica);
+        } else {
+            store.disconnect(replica);
         }
     }
 }
