@@ -24,8 +24,12 @@ pub(crate) struct Entry<'a> {
 /// Describes a holder whose fields are all its own.
 impl<'a> From<&'a HolderView> for Entry<'a> {
     fn from(view: &'a HolderView) -> Self {
-        let (revoked, unattended) = (Some(view.revoked), Some(view.unattended));
-        Self { view, left: view.remaining, revoked, unattended }
+        Self {
+            view,
+            left: view.remaining,
+            revoked: Some(view.revoked),
+            unattended: Some(view.unattended),
+        }
     }
 }
 
@@ -34,20 +38,34 @@ pub(crate) fn each(holder: &HolderView) -> Vec<Entry<'_>> {
     let Some(sharing) = holder.sharing.as_deref().filter(|sharing| sharing.holders > 1) else {
         return vec![holder.into()];
     };
-    let others = &sharing.others;
-    let all_listed = is_complete(sharing);
-    let last = Entry {
-        view: holder,
-        left: holder.remaining.filter(|&left| {
-            all_listed && others.iter().all(|other| other.remaining.is_some_and(|its| its < left))
-        }),
-        revoked: (!holder.revoked || all_listed && others.iter().all(|other| !other.revoked))
-            .then_some(holder.revoked),
-        unattended: (holder.unattended
-            || all_listed && others.iter().all(|other| other.unattended))
-        .then_some(holder.unattended),
-    };
-    std::iter::once(last).chain(others.iter().map(Entry::from)).collect()
+
+    let mut entries = vec![latest(holder, sharing)];
+    entries.extend(sharing.others.iter().map(Entry::from));
+    entries
+}
+
+/// Describes the latest of several holders, with only those totals that must be its own.
+fn latest<'a>(holder: &'a HolderView, sharing: &SharingView) -> Entry<'a> {
+    let mut entry = Entry { view: holder, left: None, revoked: None, unattended: None };
+
+    if let Some(left) = holder.remaining
+        && all_others(sharing, |other| other.remaining.is_some_and(|theirs| theirs < left))
+    {
+        entry.left = Some(left);
+    }
+    if !holder.revoked || all_others(sharing, |other| !other.revoked) {
+        entry.revoked = Some(holder.revoked);
+    }
+    if holder.unattended || all_others(sharing, |other| other.unattended) {
+        entry.unattended = Some(holder.unattended);
+    }
+
+    entry
+}
+
+/// Returns whether every holder but the latest is listed and meets the condition.
+fn all_others(sharing: &SharingView, condition: impl Fn(&HolderView) -> bool) -> bool {
+    is_complete(sharing) && sharing.others.iter().all(condition)
 }
 
 /// Returns the number of holders.
@@ -68,18 +86,19 @@ pub(crate) fn is_held_by(holder: &HolderView, token_hash: &str) -> Option<bool> 
     if find_holder(holder, token_hash).is_some() {
         return Some(true);
     }
-    let complete = holder.sharing.as_deref().is_none_or(is_complete);
-    complete.then_some(false)
+
+    let all_listed = holder.sharing.as_deref().is_none_or(is_complete);
+    if all_listed { Some(false) } else { None }
 }
 
 /// Returns whether any holder is known to be unattended.
 pub(crate) fn any_unattended(holder: &HolderView) -> bool {
-    each(holder).iter().any(|each| each.unattended == Some(true))
+    each(holder).iter().any(|entry| entry.unattended == Some(true))
 }
 
 /// Finds the holder with this token hash.
 pub(crate) fn find_holder<'a>(holder: &'a HolderView, token_hash: &str) -> Option<Entry<'a>> {
-    each(holder).into_iter().find(|each| each.view.token_hash.as_deref() == Some(token_hash))
+    each(holder).into_iter().find(|entry| entry.view.token_hash.as_deref() == Some(token_hash))
 }
 
 /// Describes the holder, or the number of holders and the latest one.
@@ -94,51 +113,57 @@ pub(crate) fn describe_holders(holder: &HolderView) -> String {
 
 /// Describes a single holder.
 pub(super) fn describe_one(holder: &HolderView) -> String {
-    let enclosing =
-        nesting::is_holder(holder).then(|| "(the enclosing `fencelock run`)".to_owned());
-    let known = identity(holder.pid, holder.host.as_deref(), holder.label.as_deref());
-    let reserved = holder.reserved.then(|| "(reserved while it waits for other names)".to_owned());
-    let known: Vec<String> = known.chain(enclosing).chain(reserved).collect();
+    let mut known = identity(holder.pid, holder.host.as_deref(), holder.label.as_deref());
+    if nesting::is_holder(holder) {
+        known.push("(the enclosing `fencelock run`)".to_owned());
+    }
+    if holder.reserved {
+        known.push("(reserved while it waits for other names)".to_owned());
+    }
+
     if known.is_empty() { "an unknown holder".to_owned() } else { known.join(" ") }
 }
 
 /// Describes the process that waits.
 pub(super) fn describe_waiter(waiter: &WaiterView) -> String {
-    let known: Vec<String> =
-        identity(waiter.pid, waiter.host.as_deref(), waiter.label.as_deref()).collect();
+    let known = identity(waiter.pid, waiter.host.as_deref(), waiter.label.as_deref());
     if known.is_empty() { "an unknown waiter".to_owned() } else { known.join(" ") }
 }
 
-fn identity(
-    pid: Option<u32>,
-    host: Option<&str>,
-    label: Option<&str>,
-) -> impl Iterator<Item = String> {
+fn identity(pid: Option<u32>, host: Option<&str>, label: Option<&str>) -> Vec<String> {
     let process = pid.map(|pid| format!("process {pid}"));
     let host = host.map(|host| format!("on {}", clean(host)));
     let label = label.map(|label| format!("({})", clean(label)));
-    [process, host, label].into_iter().flatten()
+    [process, host, label].into_iter().flatten().collect()
 }
 
 /// Describes the lock mode. Returns `None` for an exclusive lock.
 pub(crate) fn describe_mode(holder: &HolderView) -> Option<String> {
     let sharing = holder.sharing.as_deref()?;
-    Some(match (holder.kind, &sharing.owner, taken(holder)) {
-        (Kind::Lock, Some(owner), _) => {
-            let owner = String::from_utf8_lossy(owner.as_bytes());
-            format!("held {} times by owner {}", sharing.holders, clean(&owner))
+    let kind = holder.kind;
+
+    let mode = if kind == Kind::Lock {
+        match &sharing.owner {
+            Some(owner) => {
+                let owner = String::from_utf8_lossy(owner.as_bytes());
+                format!("held {} times by owner {}", sharing.holders, clean(&owner))
+            }
+            None => "shared".to_owned(),
         }
-        (Kind::Lock, None, _) => "shared".to_owned(),
-        (kind, _, Some(taken)) => format!("{kind}, {taken}"),
-        (kind, _, None) => kind.to_string(),
-    })
+    } else {
+        match taken(holder) {
+            Some(taken) => format!("{kind}, {taken}"),
+            None => kind.to_string(),
+        }
+    };
+    Some(mode)
 }
 
 /// Describes how much of the limit is in use.
 fn taken(holder: &HolderView) -> Option<String> {
     let sharing = holder.sharing.as_deref()?;
-    let (used, limit) = (sharing.used, sharing.limit?);
-    Some(format!("{used} of {limit} {}", unit(holder.kind)))
+    let limit = sharing.limit?;
+    Some(format!("{} of {limit} {}", sharing.used, unit(holder.kind)))
 }
 
 /// Names what the limit of this kind of lock counts.

@@ -7,7 +7,7 @@ mod record;
 mod text;
 
 pub(crate) use holders::{
-    any_unattended, count_holders, describe_holders, find_holder, is_held_by,
+    Entry, any_unattended, count_holders, describe_holders, find_holder, is_held_by,
 };
 pub(crate) use record::{HolderRecord, Record, escape_invisible, millis, rfc3339};
 pub(crate) use text::{list, show, show_free};
@@ -29,6 +29,7 @@ pub(crate) fn try_print(text: &str) -> io::Result<()> {
     if crate::base::sys::output_was_closed() {
         return Err(io::Error::other("standard output is closed"));
     }
+
     let mut output = io::stdout().lock();
     output.write_all(text.as_bytes())?;
     output.flush()

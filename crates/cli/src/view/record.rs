@@ -128,17 +128,17 @@ impl HolderRecord {
 }
 
 impl EntryRecord {
-    fn of(each: &Entry<'_>) -> Self {
+    fn of(entry: &Entry<'_>) -> Self {
         Self {
-            holder: HolderRecord::of(each.view),
-            permits: each.view.permits,
-            token_hash: each.view.token_hash.clone(),
-            fencing_token: each.view.fencing_token.map(|token| token.as_u64()),
-            number: each.view.number,
-            ttl_ms: each.left.map(millis),
-            meta: each.view.metadata.clone(),
-            revoked: each.revoked,
-            unattended: each.unattended,
+            holder: HolderRecord::of(entry.view),
+            permits: entry.view.permits,
+            token_hash: entry.view.token_hash.clone(),
+            fencing_token: entry.view.fencing_token.map(|token| token.as_u64()),
+            number: entry.view.number,
+            ttl_ms: entry.left.map(millis),
+            meta: entry.view.metadata.clone(),
+            revoked: entry.revoked,
+            unattended: entry.unattended,
         }
     }
 }
@@ -147,9 +147,11 @@ impl Record {
     /// Creates a record with only the name and dialect.
     pub(crate) fn new(name: &LockName, dialect: &str) -> Self {
         let text = name.as_str().map(str::to_owned);
+        let name_hex = if text.is_none() { Some(to_hex(name.as_bytes())) } else { None };
+
         Self {
-            name_hex: text.is_none().then(|| to_hex(name.as_bytes())),
             name: text,
+            name_hex,
             token_hash: Some(None),
             dialect: dialect.to_owned(),
             ..Self::default()
@@ -176,12 +178,17 @@ impl Record {
         let sharing = holder.sharing.as_deref();
         let limit = sharing.and_then(|sharing| sharing.limit);
         let owner = sharing.and_then(|sharing| sharing.owner.as_ref());
+        let used = match sharing {
+            Some(sharing) if limit.is_some() => Some(sharing.used),
+            _ => None,
+        };
+
         Self {
             kind: Some(holder.kind.as_str()),
             shared: sharing.is_some(),
             holder_count: Some(holders::count(holder)),
             holders: Some(holders::each(holder).iter().map(EntryRecord::of).collect()),
-            used: limit.and(sharing).map(|sharing| sharing.used),
+            used,
             limit,
             owner: owner.and_then(|owner| String::from_utf8(owner.as_bytes().to_vec()).ok()),
             token_hash: Some(holder.token_hash.clone()),
@@ -200,24 +207,31 @@ impl Record {
     /// Adds every holder, the stored limit and, if the store has a queue, the waiters.
     pub(crate) fn with_details(mut self, details: &DetailsView, has_queue: bool) -> Self {
         if !details.shares.is_empty() {
-            self.holders =
-                Some(details.shares.iter().map(|it| EntryRecord::of(&it.into())).collect());
+            let entries = details.shares.iter().map(Entry::from);
+            self.holders = Some(entries.map(|entry| EntryRecord::of(&entry)).collect());
         }
-        self.waiters = has_queue.then(|| details.waiters.iter().map(WaiterRecord::of).collect());
-        Self { queue: details.waiting.into(), limit: details.limit, ..self }
+
+        self.waiters = if has_queue {
+            Some(details.waiters.iter().map(WaiterRecord::of).collect())
+        } else {
+            None
+        };
+        self.queue = details.waiting.into();
+        self.limit = details.limit;
+        self
     }
 
     /// Replaces the top-level holder fields with those of one holder.
-    pub(crate) fn for_holder(self, each: &Entry<'_>) -> Self {
+    pub(crate) fn for_holder(self, entry: &Entry<'_>) -> Self {
         Self {
-            token_hash: Some(each.view.token_hash.clone()),
-            fencing_token: each.view.fencing_token.map(|token| token.as_u64()),
-            number: each.view.number,
-            ttl_ms: each.left.map(millis),
-            holder: Some(HolderRecord::of(each.view)),
-            meta: each.view.metadata.clone(),
-            revoked: each.revoked.unwrap_or(self.revoked),
-            unattended: each.unattended.unwrap_or(self.unattended),
+            token_hash: Some(entry.view.token_hash.clone()),
+            fencing_token: entry.view.fencing_token.map(|token| token.as_u64()),
+            number: entry.view.number,
+            ttl_ms: entry.left.map(millis),
+            holder: Some(HolderRecord::of(entry.view)),
+            meta: entry.view.metadata.clone(),
+            revoked: entry.revoked.unwrap_or(self.revoked),
+            unattended: entry.unattended.unwrap_or(self.unattended),
             ..self
         }
     }

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use fencelock::{
     LockName,
-    admin::{DetailsView, HolderView, Kind},
+    admin::{DetailsView, HolderView, Kind, WaiterView},
 };
 use unicode_width::UnicodeWidthStr as _;
 
@@ -24,14 +24,21 @@ pub(crate) fn show(
     store: &str,
 ) -> String {
     let mut lines = vec![("lock", redact(&name.to_string()).into_owned())];
+
     let is_exclusive = holder.sharing.is_none();
     if is_exclusive {
         lines.push(("holder", describe_one(holder)));
-        lines.extend(holder.since.map(|since| ("since", ago(since))));
+        if let Some(since) = holder.since {
+            lines.push(("since", ago(since)));
+        }
     } else {
-        lines.extend(holders::describe_mode(holder).map(|how| ("held as", how)));
-        lines.extend(together(holder, details.map_or(&[], |details| &details.shares)));
+        if let Some(mode) = holders::describe_mode(holder) {
+            lines.push(("held as", mode));
+        }
+        let shares = details.map(|details| details.shares.as_slice()).unwrap_or_default();
+        lines.extend(together(holder, shares));
     }
+
     let renewed = if holder.unattended { ", not renewed" } else { "" };
     lines.push(("lease left", format!("{}{renewed}", left(holder))));
     if holder.revoked {
@@ -39,18 +46,27 @@ pub(crate) fn show(
     }
     if holder.waiting > 0 {
         lines.push(("waiting", holder.waiting.to_string()));
-        lines.extend(details.map(waiters).unwrap_or_default());
+        if let Some(details) = details {
+            lines.extend(waiters(details));
+        }
     }
+
     // A shared holder's number does not authorise writes.
-    match (holder.fencing_token, holder.number) {
-        (Some(token), _) => lines.push(("fencing token", token.as_u64().to_string())),
-        (None, Some(number)) => lines.push(("last number", number.to_string())),
-        (None, None) => {}
+    if let Some(token) = holder.fencing_token {
+        lines.push(("fencing token", token.as_u64().to_string()));
+    } else if let Some(number) = holder.number {
+        lines.push(("last number", number.to_string()));
     }
-    if let (true, Some(hash)) = (is_exclusive, &holder.token_hash) {
-        lines.push(("token hash", hash.clone()));
+
+    if is_exclusive {
+        if let Some(hash) = &holder.token_hash {
+            lines.push(("token hash", hash.clone()));
+        }
+        for pair in meta(&holder.metadata) {
+            lines.push(("meta", pair));
+        }
     }
-    lines.extend(meta(&holder.metadata).filter(|_| is_exclusive).map(|pair| ("meta", pair)));
+
     lines.push(("dialect", dialect.to_owned()));
     lines.push(("store", store.to_owned()));
     fields(&lines)
@@ -58,9 +74,14 @@ pub(crate) fn show(
 
 /// Describes a free name, which may still have a limit and waiters.
 pub(crate) fn show_free(name: &LockName, details: &DetailsView, store: &str) -> String {
-    let limit = details.limit.zip(details.limit_kind);
-    let limit = limit.map(|(limit, kind)| ("limit", format!("{limit} {}", holders::unit(kind))));
-    let lines: Vec<_> = limit.into_iter().chain(waiters(details)).collect();
+    let mut lines = Vec::new();
+    if let Some(limit) = details.limit
+        && let Some(kind) = details.limit_kind
+    {
+        lines.push(("limit", format!("{limit} {}", holders::unit(kind))));
+    }
+    lines.extend(waiters(details));
+
     format!("lock `{name}` is free [{store}]\n{}", fields(&lines))
 }
 
@@ -72,22 +93,31 @@ fn fields(lines: &[(&str, String)]) -> String {
 fn waiters(details: &DetailsView) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
     for (position, waiter) in (1..).zip(&details.waiters) {
-        let mode = (waiter.kind == Kind::Lock && waiter.shared).then(|| "shared".to_owned());
-        let parts = [
-            Some(format!("{position}. {}", describe_waiter(waiter))),
-            mode.or(waiter.permits.map(permits)),
-            waiter.several_names.then(|| "with other names".to_owned()),
-            Some(format!("last seen {} ago", duration::show(waiter.last_seen))),
-        ];
-        let parts: Vec<String> =
-            parts.into_iter().flatten().chain(meta(&waiter.metadata)).collect();
-        lines.push(("waiter", parts.join(", ")));
+        lines.push(("waiter", format!("{position}. {}", waiter_line(waiter))));
     }
+
     let unlisted = usize::try_from(details.waiting).unwrap_or(0).saturating_sub(lines.len());
     if lines.len() == DetailsView::MAX_WAITERS && unlisted > 0 {
         lines.push(("waiter", format!("and {unlisted} more")));
     }
     lines
+}
+
+fn waiter_line(waiter: &WaiterView) -> String {
+    let mut parts = vec![describe_waiter(waiter)];
+
+    if waiter.kind == Kind::Lock && waiter.shared {
+        parts.push("shared".to_owned());
+    } else if let Some(count) = waiter.permits {
+        parts.push(permits(count));
+    }
+    if waiter.several_names {
+        parts.push("with other names".to_owned());
+    }
+
+    parts.push(format!("last seen {} ago", duration::show(waiter.last_seen)));
+    parts.extend(meta(&waiter.metadata));
+    parts.join(", ")
 }
 
 fn permits(count: u32) -> String {
@@ -104,23 +134,8 @@ fn together(holder: &HolderView, shares: &[HolderView]) -> Vec<(&'static str, St
         [] => holders::each(holder),
         all => all.iter().map(Entry::from).collect(),
     };
-    let mut lines: Vec<(&'static str, String)> = seen
-        .iter()
-        .map(|each| {
-            let view = each.view;
-            let (permits, number) =
-                (view.permits.map(permits), view.number.map(|it| format!("number {it}")));
-            let since = view.since.map(|since| format!("since {}", ago(since)));
-            let left = each.left.map(|left| format!("{} left", duration::show(left)));
-            let unattended = each.unattended.filter(|&it| it).map(|_| "not renewed".to_owned());
-            let revoked = each.revoked.filter(|&it| it).map(|_| "revoked".to_owned());
-            let parts =
-                [Some(describe_one(view)), permits, since, left, unattended, revoked, number];
-            let parts: Vec<String> =
-                parts.into_iter().flatten().chain(meta(&view.metadata)).collect();
-            ("holder", parts.join(", "))
-        })
-        .collect();
+    let mut lines: Vec<_> = seen.iter().map(|entry| ("holder", holder_line(entry))).collect();
+
     let unlisted = usize::try_from(holders::count(holder)).unwrap_or(0).saturating_sub(seen.len());
     if unlisted > 0 {
         lines.push(("holder", format!("and {unlisted} more")));
@@ -128,37 +143,70 @@ fn together(holder: &HolderView, shares: &[HolderView]) -> Vec<(&'static str, St
     lines
 }
 
+fn holder_line(entry: &Entry<'_>) -> String {
+    let view = entry.view;
+    let mut parts = vec![describe_one(view)];
+
+    if let Some(count) = view.permits {
+        parts.push(permits(count));
+    }
+    if let Some(since) = view.since {
+        parts.push(format!("since {}", ago(since)));
+    }
+    if let Some(left) = entry.left {
+        parts.push(format!("{} left", duration::show(left)));
+    }
+    if entry.unattended == Some(true) {
+        parts.push("not renewed".to_owned());
+    }
+    if entry.revoked == Some(true) {
+        parts.push("revoked".to_owned());
+    }
+    if let Some(number) = view.number {
+        parts.push(format!("number {number}"));
+    }
+
+    parts.extend(meta(&view.metadata));
+    parts.join(", ")
+}
+
 fn ago(since: SystemTime) -> String {
-    let age = since.elapsed().map(|age| format!(" ({} ago)", duration::show(age)));
-    format!("{}{}", rfc3339(since), age.unwrap_or_default())
+    match since.elapsed() {
+        Ok(age) => format!("{} ({} ago)", rfc3339(since), duration::show(age)),
+        Err(_) => rfc3339(since),
+    }
 }
 
 /// Formats the locks as a table, with a header row if requested and there are any locks.
 pub(crate) fn list(locks: &[(LockName, HolderView)], header: bool) -> String {
-    let mut rows: Vec<[String; 4]> = locks
-        .iter()
-        .map(|(name, holder)| {
-            let fencing =
-                holder.fencing_token.map_or("-".to_owned(), |token| token.as_u64().to_string());
-            [
-                redact(&name.to_string()).into_owned(),
-                left(holder),
-                fencing,
-                format!("{}{}", holders::describe_holders(holder), notes(holder)),
-            ]
-        })
-        .collect();
+    let mut rows: Vec<_> = locks.iter().map(|(name, holder)| row(name, holder)).collect();
     if header && !rows.is_empty() {
         rows.insert(0, ["NAME", "TTL", "FENCING TOKEN", "HOLDER"].map(str::to_owned));
     }
+    align(&rows)
+}
+
+fn row(name: &LockName, holder: &HolderView) -> [String; 4] {
+    let fencing = holder.fencing_token.map_or("-".to_owned(), |token| token.as_u64().to_string());
+    [
+        redact(&name.to_string()).into_owned(),
+        left(holder),
+        fencing,
+        format!("{}{}", holders::describe_holders(holder), notes(holder)),
+    ]
+}
+
+/// Joins the rows into lines, and pads every column but the last.
+fn align(rows: &[[String; 4]]) -> String {
     let mut widths = [0; 4];
-    for row in &rows {
+    for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.width());
         }
     }
+
     let mut text = String::new();
-    for row in &rows {
+    for row in rows {
         for (column, cell) in row.iter().enumerate() {
             if column + 1 == row.len() {
                 text.push_str(cell);
@@ -174,13 +222,20 @@ pub(crate) fn list(locks: &[(LockName, HolderView)], header: bool) -> String {
 
 /// Returns the bracketed notes that end a table row.
 fn notes(holder: &HolderView) -> String {
-    let waiting = (holder.waiting > 0).then(|| format!("{} waiting", holder.waiting));
-    let revoked = holder.revoked.then(|| "revoked".to_owned());
-    let unattended = holder.unattended.then(|| "not renewed".to_owned());
-    let notes: Vec<String> = [holders::describe_mode(holder), unattended, revoked, waiting]
-        .into_iter()
-        .flatten()
-        .collect();
+    let mut notes = Vec::new();
+    if let Some(mode) = holders::describe_mode(holder) {
+        notes.push(mode);
+    }
+    if holder.unattended {
+        notes.push("not renewed".to_owned());
+    }
+    if holder.revoked {
+        notes.push("revoked".to_owned());
+    }
+    if holder.waiting > 0 {
+        notes.push(format!("{} waiting", holder.waiting));
+    }
+
     if notes.is_empty() { String::new() } else { format!("  [{}]", notes.join(", ")) }
 }
 
