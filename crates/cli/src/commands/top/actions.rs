@@ -30,18 +30,22 @@ pub(super) async fn apply(
     app: &RefCell<App>,
 ) {
     while let Some(Request { action, name, holder }) = requests.recv().await {
-        let (done, result) = match action {
-            Action::Revoke => ("Revoked", client.revoke_if(&name, &holder).await),
-            Action::ForceRelease => {
-                ("Released", client.danger().force_release_if(&name, &holder).await)
-            }
+        let result = match action {
+            Action::Revoke => client.revoke_if(&name, &holder).await,
+            Action::ForceRelease => client.danger().force_release_if(&name, &holder).await,
         };
-        app.borrow_mut().message = Some(match result {
+
+        let done = match action {
+            Action::Revoke => "Revoked",
+            Action::ForceRelease => "Released",
+        };
+        let message = match result {
             Ok(Conditional::Applied) => format!("{done} {name}"),
             Ok(Conditional::Unattended) => format!("Can't revoke: no process renews {name}"),
             Ok(_) => format!("Nothing done: that holder no longer has {name}"),
             Err(error) if error.is_unknown() => format!("No reply; check the state of {name}"),
             Err(error) => format!("Failed: {error}"),
-        });
+        };
+        app.borrow_mut().message = Some(message);
     }
 }

@@ -63,7 +63,10 @@ impl App {
 
     pub(super) fn press(&mut self, key: Key) -> Option<Effect> {
         self.message = None;
-        match (std::mem::replace(&mut self.mode, Mode::Table), key) {
+
+        // A key returns to the table, unless its arm sets another mode.
+        let mode = std::mem::replace(&mut self.mode, Mode::Table);
+        match (mode, key) {
             (Mode::Confirm(request), Key::Char('y')) => return Some(Effect::Apply(request)),
             (Mode::Confirm(_), _) => self.message = Some("Cancelled".to_owned()),
             (Mode::Filter | Mode::Table, Key::Esc) => self.filter.clear(),
@@ -88,9 +91,12 @@ impl App {
     fn edit_filter(&mut self, key: Key) {
         match key {
             Key::Char(character) => self.filter.push(character),
-            Key::Backspace => _ = self.filter.pop(),
+            Key::Backspace => {
+                self.filter.pop();
+            }
             _ => {}
         }
+
         self.mode = Mode::Filter;
         self.move_to(0);
     }
@@ -118,7 +124,8 @@ impl App {
     }
 
     fn move_to(&mut self, row: usize) {
-        (self.cursor, self.selected) = (row, None);
+        self.cursor = row;
+        self.selected = None;
     }
 
     fn confirm(&mut self, action: Action) {

@@ -14,7 +14,7 @@ use ratatui::text::{Line, Text};
 use ratatui::widgets::{Paragraph, Row, Table, Wrap};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
-use super::actions::Action;
+use super::actions::{Action, Request};
 use super::app::{App, Mode};
 use super::locks::{Entry, summary};
 use crate::base::duration;
@@ -33,6 +33,7 @@ pub(super) fn frame(frame: &mut Frame<'_>, app: &mut App) {
     frame.render_widget(line(&format!("fencelock top - {}", app.store)).bold(), title);
     frame.render_widget(status(app), state);
     frame.render_widget(prompt(app), footer);
+
     match &app.mode {
         Mode::Table | Mode::Filter => table(frame, app, body),
         Mode::Details { name, scroll } => {
@@ -54,10 +55,13 @@ fn status(app: &App) -> Line<'static> {
     if let Some(error) = app.scan_error.as_ref().or(app.read_error.as_ref()) {
         return line(&format!("STALE: {error}")).reversed();
     }
-    let note = match (app.locks.is_full(), app.is_complete) {
-        (true, _) => " (list is full; use a PREFIX)",
-        (_, false) => " (scanning)",
-        _ => "",
+
+    let note = if app.locks.is_full() {
+        " (list is full; use a PREFIX)"
+    } else if !app.is_complete {
+        " (scanning)"
+    } else {
+        ""
     };
     let sort = format!("{:?}", app.sort).to_lowercase();
     let filter = if app.filter.is_empty() { "none" } else { &app.filter };
@@ -67,14 +71,7 @@ fn status(app: &App) -> Line<'static> {
 fn prompt(app: &App) -> Line<'static> {
     let actions = if app.capabilities.conditional { "r revoke  x force-release  " } else { "" };
     match (&app.mode, &app.message) {
-        (Mode::Confirm(request), _) => line(&match request.action {
-            Action::Revoke => "Ask the holders above to release this lock? [y/N]".to_owned(),
-            Action::ForceRelease => format!(
-                "Force-release {}? A live one would keep running without the lock. [y/N]",
-                view::count_holders(&request.holder)
-            ),
-        })
-        .reversed(),
+        (Mode::Confirm(request), _) => line(&question(request)).reversed(),
         (Mode::Filter, _) => line(&format!("/{}_   Enter keep  Esc clear", app.filter)),
         (_, Some(message)) => line(message).reversed(),
         (Mode::Details { .. }, _) => line(&format!("Esc back  j/k scroll  {actions}q quit")),
@@ -84,81 +81,140 @@ fn prompt(app: &App) -> Line<'static> {
     }
 }
 
+fn question(request: &Request) -> String {
+    match request.action {
+        Action::Revoke => "Ask the holders above to release this lock? [y/N]".to_owned(),
+        Action::ForceRelease => format!(
+            "Force-release {}? A live one would keep running without the lock. [y/N]",
+            view::count_holders(&request.holder)
+        ),
+    }
+}
+
 fn details(app: &App, name: &LockName, holder: &HolderView) -> Paragraph<'static> {
     let text = view::show(name, holder, None, app.capabilities.dialect, &app.store);
-    Paragraph::new(format!("\n{text}").lines().map(line).collect::<Text<'_>>())
-        .wrap(Wrap { trim: false })
+    let lines: Text<'_> = format!("\n{text}").lines().map(line).collect();
+    Paragraph::new(lines).wrap(Wrap { trim: false })
 }
 
 fn table(frame: &mut Frame<'_>, app: &mut App, area: Rect) {
-    let rows = app.locks.select(&app.filter, app.sort);
     let height = usize::from(area.height.saturating_sub(1)).max(1);
-    // The selection follows its lock as rows move, except that it sticks to the top of the table.
-    let followed = app.selected.as_ref().filter(|_| app.cursor > 0);
-    let followed = followed.and_then(|(name, _)| rows.iter().position(|row| row.0 == name));
-    app.cursor = followed.unwrap_or(app.cursor).min(rows.len().saturating_sub(1));
-    app.selected = rows.get(app.cursor).map(|&(name, it)| (name.clone(), it.holder.clone()));
-    let offset = app.offset.min(rows.len().saturating_sub(height));
-    app.offset = offset.clamp(app.cursor.saturating_sub(height - 1), app.cursor);
-    let rows = rows.into_iter().enumerate().skip(app.offset).take(height);
-    app.visible = rows.clone().map(|(_, (name, _))| name.clone()).collect();
+    let page = scroll_to_selection(app, height);
 
-    let rows: Vec<_> = rows
-        .map(|(index, (name, entry))| (index == app.cursor, name, entry))
-        .map(|(is_selected, name, entry)| (is_selected, cells(name, entry, is_selected)))
-        .collect();
-    let longest = |column: usize| {
-        rows.iter().map(|(_, cells)| cells[column].width()).fold(HEADER[column].len(), usize::max)
-    };
-    let widths = widths(area.width, longest(NAME), longest(HOLDER));
+    let widths = widths(area.width, longest(&page, NAME), longest(&page, HOLDER));
     let columns = Layout::horizontal(widths).spacing(1).split(area);
-    let rows = rows.into_iter().map(|(is_selected, cells)| {
-        let row =
-            Row::new(cells.iter().zip(&*columns).enumerate().map(|(column, (text, area))| {
-                let width = usize::from(area.width);
-                match column {
-                    // Related names usually differ at the end, as in `invoice:123`.
-                    NAME => fit(text, width, width * 2 / 3),
-                    HOLDER => fit_holder(text, width),
-                    _ => fit(text, width, 0),
-                }
-            }));
-        if is_selected { row.style(Style::new().reversed()) } else { row }
-    });
+
+    let mut rows = Vec::new();
+    for (index, cells) in (app.offset..).zip(&page) {
+        let mut row = fit_row(cells, &columns);
+        if index == app.cursor {
+            row = row.style(Style::new().reversed());
+        }
+        rows.push(row);
+    }
+
     let header = Row::new(HEADER).bold();
-    frame.render_widget(Table::new(rows, columns.iter().map(|it| it.width)).header(header), area);
+    let table = Table::new(rows, columns.iter().map(|column| column.width)).header(header);
+    frame.render_widget(table, area);
+}
+
+/// Updates the selection and brings it into view. Returns the cells of the visible rows.
+fn scroll_to_selection(app: &mut App, height: usize) -> Vec<[String; 7]> {
+    let rows = app.locks.select(&app.filter, app.sort);
+
+    // The selection follows its lock as rows move, except that it sticks to the top of the table.
+    if app.cursor > 0
+        && let Some((selected, _)) = &app.selected
+        && let Some(index) = rows.iter().position(|&(name, _)| name == selected)
+    {
+        app.cursor = index;
+    }
+    app.cursor = app.cursor.min(rows.len().saturating_sub(1));
+    app.selected = rows.get(app.cursor).map(|&(name, entry)| (name.clone(), entry.holder.clone()));
+
+    let last_page = rows.len().saturating_sub(height);
+    let cursor_at_bottom = app.cursor.saturating_sub(height - 1);
+    app.offset = app.offset.min(last_page).clamp(cursor_at_bottom, app.cursor);
+
+    app.visible.clear();
+    let mut page = Vec::new();
+    for (index, (name, entry)) in rows.into_iter().enumerate().skip(app.offset).take(height) {
+        app.visible.push(name.clone());
+        page.push(cells(name, entry, index == app.cursor));
+    }
+    page
+}
+
+/// Returns the width of a column's longest cell, including its header.
+fn longest(page: &[[String; 7]], column: usize) -> usize {
+    let longest_cell = page.iter().map(|cells| cells[column].width()).max().unwrap_or(0);
+    longest_cell.max(HEADER[column].len())
 }
 
 /// Divides the width. The name and holder columns each get the room that the other does not need.
 fn widths(total: u16, longest_name: usize, longest_holder: usize) -> [Constraint; 7] {
     let mut widths = [1, 0, 0, 6, 13, 16, 4];
-    let room = total.saturating_sub(widths.iter().map(|width| width + 1).sum::<u16>() - 1);
-    let [name, holder] = [longest_name, longest_holder].map(|it| it.try_into().unwrap_or(room));
-    widths[NAME] = name.min(room.saturating_sub(holder).max(room / 2 + room / 16));
+    let gaps = 6;
+    let fixed: u16 = widths.iter().sum();
+    let room = total.saturating_sub(fixed + gaps);
+
+    let name = u16::try_from(longest_name).unwrap_or(room);
+    let holder = u16::try_from(longest_holder).unwrap_or(room);
+    let name_share = room / 2 + room / 16;
+    let room_for_name = room.saturating_sub(holder).max(name_share);
+
+    widths[NAME] = name.min(room_for_name);
     widths[HOLDER] = room - widths[NAME];
     widths.map(Length)
 }
 
 fn cells(name: &LockName, entry: &Entry, is_selected: bool) -> [String; 7] {
     let holder = &entry.holder;
-    let age = holder.since.map(|since| duration::show(since.elapsed().unwrap_or_default()));
-    let ttl = match (entry.read_at.elapsed(), holder.remaining) {
-        (age, _) if age > STALE_AFTER => format!("stale {}", duration::show(age)),
-        (_, None) => "no expiry".to_owned(),
-        (_, Some(left)) => {
-            let cell = |index| if left > entry.longest / BAR_WIDTH * index { '#' } else { '.' };
-            format!("{} {}", (0..BAR_WIDTH).map(cell).collect::<String>(), duration::show(left))
-        }
+    let marker = if is_selected { ">" } else { "" };
+    let revoked = if holder.revoked { "revoked " } else { "" };
+    let age = match holder.since {
+        Some(since) => duration::show(since.elapsed().unwrap_or_default()),
+        None => "-".to_owned(),
     };
+
     [
-        if is_selected { ">" } else { "" }.to_owned(),
+        marker.to_owned(),
         name.to_string(),
-        format!("{}{}", if holder.revoked { "revoked " } else { "" }, summary(holder)),
-        age.unwrap_or_else(|| "-".to_owned()),
-        ttl,
+        format!("{revoked}{}", summary(holder)),
+        age,
+        ttl_cell(entry),
         holder.fencing_token.map_or("-".to_owned(), |token| token.as_u64().to_string()),
         holder.waiting.to_string(),
     ]
+}
+
+fn ttl_cell(entry: &Entry) -> String {
+    let since_read = entry.read_at.elapsed();
+    if since_read > STALE_AFTER {
+        return format!("stale {}", duration::show(since_read));
+    }
+    let Some(left) = entry.holder.remaining else { return "no expiry".to_owned() };
+
+    let step = entry.longest / BAR_WIDTH;
+    let bar: String =
+        (0..BAR_WIDTH).map(|index| if left > step * index { '#' } else { '.' }).collect();
+    format!("{bar} {}", duration::show(left))
+}
+
+/// Cuts each cell to the width of its column.
+fn fit_row(cells: &[String], columns: &[Rect]) -> Row<'static> {
+    let mut fitted = Vec::new();
+    for (column, (text, area)) in cells.iter().zip(columns).enumerate() {
+        let width = usize::from(area.width);
+        let cell = match column {
+            // Related names usually differ at the end, as in `invoice:123`.
+            NAME => fit(text, width, width * 2 / 3),
+            HOLDER => fit_holder(text, width),
+            _ => fit(text, width, 0),
+        };
+        fitted.push(cell);
+    }
+    Row::new(fitted)
 }
 
 /// Cuts a holder's summary. The final `pid@host` goes first, and then the middle of the label.
@@ -175,6 +231,7 @@ fn fit(text: &str, width: usize, tail: usize) -> String {
     if text.width() <= width {
         return text;
     }
+
     let start = take_columns(text.chars(), width.saturating_sub(tail + 1));
     let end: Vec<char> = take_columns(text.chars().rev(), tail).collect();
     start.chain(['~']).chain(end.into_iter().rev()).collect()

@@ -23,18 +23,24 @@ const MAX_REST: Duration = Duration::from_secs(5);
 
 /// Scans for locks, over and over.
 pub(super) async fn discover(client: &Client, prefix: &[u8], app: &RefCell<App>) -> Infallible {
-    let (dialect, mut credit) = (client.capabilities().dialect, HEAD_START);
+    let dialect = client.capabilities().dialect;
+    let mut credit = HEAD_START;
+
     loop {
         // A page takes two round trips, during which the server is idle.
         let transit = 2 * round_trip(client, prefix).await;
-        let (mut scan, start) = (client.scan(prefix), Instant::now());
+        let mut scan = client.scan(prefix);
+        let start = Instant::now();
+
         loop {
             let sent = Instant::now();
             let rest = match scan.next_page().await {
                 Ok(None) => break,
                 Ok(Some(page)) => {
                     let elapsed = sent.elapsed();
-                    let work = elapsed.saturating_sub(transit.min(elapsed * 9 / 10));
+                    let idle = transit.min(elapsed * 9 / 10);
+                    let work = elapsed.saturating_sub(idle);
+
                     let mut app = app.borrow_mut();
                     app.scan_error = None;
                     for (name, state) in page {
@@ -42,9 +48,11 @@ pub(super) async fn discover(client: &Client, prefix: &[u8], app: &RefCell<App>)
                             app.locks.update(name, state);
                         }
                     }
-                    let waived = credit.min(work * REST_FACTOR);
+
+                    let full_rest = work * REST_FACTOR;
+                    let waived = credit.min(full_rest);
                     credit -= waived;
-                    work * REST_FACTOR - waived
+                    full_rest - waived
                 }
                 Err(error) => {
                     app.borrow_mut().scan_error = Some(error.to_string());
@@ -53,6 +61,7 @@ pub(super) async fn discover(client: &Client, prefix: &[u8], app: &RefCell<App>)
             };
             sleep(rest.min(MAX_REST)).await;
         }
+
         app.borrow_mut().locks.sweep(start);
         app.borrow_mut().is_complete = true;
         sleep(INTERVAL).await;
@@ -61,7 +70,9 @@ pub(super) async fn discover(client: &Client, prefix: &[u8], app: &RefCell<App>)
 
 /// Returns the fastest of a few reads, or zero if one fails.
 async fn round_trip(client: &Client, prefix: &[u8]) -> Duration {
-    let (name, mut fastest) = ([prefix, b"fencelock-top"].concat(), Duration::MAX);
+    let name = [prefix, b"fencelock-top"].concat();
+    let mut fastest = Duration::MAX;
+
     for _ in 0..5 {
         let sent = Instant::now();
         if client.inspect(&name[..]).await.is_err() {
@@ -75,11 +86,14 @@ async fn round_trip(client: &Client, prefix: &[u8]) -> Duration {
 /// Reads each visible row about once a second.
 pub(super) async fn refresh(client: &Client, app: &RefCell<App>) -> Infallible {
     loop {
-        let (visible, mut has_failed) = (app.borrow().visible.clone(), false);
+        let visible = app.borrow().visible.clone();
+        let mut has_failed = false;
         for name in visible {
-            if app.borrow().locks.get(&name).is_some_and(|it| it.read_at.elapsed() < INTERVAL) {
+            let read_at = app.borrow().locks.get(&name).map(|entry| entry.read_at);
+            if read_at.is_some_and(|read_at| read_at.elapsed() < INTERVAL) {
                 continue;
             }
+
             match client.inspect(&name).await {
                 Ok(state) => app.borrow_mut().locks.update(name, state),
                 Err(error) => {
@@ -88,9 +102,11 @@ pub(super) async fn refresh(client: &Client, app: &RefCell<App>) -> Infallible {
                 }
             }
         }
+
         if !has_failed {
             app.borrow_mut().read_error = None;
         }
-        sleep(if has_failed { INTERVAL } else { INTERVAL / 4 }).await;
+        let pause = if has_failed { INTERVAL } else { INTERVAL / 4 };
+        sleep(pause).await;
     }
 }

@@ -7,10 +7,16 @@ const ESC: u8 = 0x1b;
 /// Removes the complete keys from `input`. If `is_idle`, it stops waiting for the rest of one.
 pub(super) fn decode(input: &mut Vec<u8>, is_idle: bool) -> Vec<Key> {
     let mut keys = Vec::new();
-    while let Some(length) = first_length(input).or(is_idle.then_some(input.len()))
-        && length > 0
-    {
-        keys.extend(key(&input[..length]));
+    while !input.is_empty() {
+        let length = match first_length(input) {
+            Some(length) => length,
+            None if is_idle => input.len(),
+            None => break,
+        };
+
+        if let Some(key) = key(&input[..length]) {
+            keys.push(key);
+        }
         input.drain(..length);
     }
     keys
@@ -23,11 +29,11 @@ fn first_length(input: &[u8]) -> Option<usize> {
         // The leading ones of a UTF-8 sequence give its length.
         [first, ..] => first.leading_ones().clamp(1, 4) as usize,
     };
-    (length <= input.len()).then_some(length)
+    if length <= input.len() { Some(length) } else { None }
 }
 
 fn key(bytes: &[u8]) -> Option<Key> {
-    Some(match bytes {
+    let key = match bytes {
         [ESC] => Key::Esc,
         [ESC, _, code @ ..] => match code {
             b"A" => Key::Up,
@@ -40,8 +46,13 @@ fn key(bytes: &[u8]) -> Option<Key> {
         },
         b"\r" | b"\n" => Key::Char('\n'),
         b"\x08" | b"\x7f" => Key::Backspace,
-        _ => Key::Char(std::str::from_utf8(bytes).ok()?.chars().find(|it| !it.is_control())?),
-    })
+        _ => {
+            let text = std::str::from_utf8(bytes).ok()?;
+            let character = text.chars().find(|character| !character.is_control())?;
+            Key::Char(character)
+        }
+    };
+    Some(key)
 }
 
 #[cfg(test)]

@@ -46,13 +46,21 @@ impl Sort {
 impl Locks {
     pub(super) fn update(&mut self, name: LockName, state: Inspection) {
         let old = self.0.remove(&name);
-        let (Inspection::Held(holder), false) = (state, self.is_full()) else { return };
-        let longest =
-            old.filter(|it| it.holder.token_hash == holder.token_hash).map(|it| it.longest);
-        let longest = longest.max(holder.remaining).unwrap_or_default();
-        let metadata = holder.metadata.iter().map(|(key, value)| format!("\n{key}={value}"));
-        let keywords =
-            format!("{name}\n{}{}", summary(&holder), metadata.collect::<String>()).to_lowercase();
+        let Inspection::Held(holder) = state else { return };
+        if self.is_full() {
+            return;
+        }
+
+        let mut longest = holder.remaining.unwrap_or_default();
+        if let Some(old) = old
+            && old.holder.token_hash == holder.token_hash
+        {
+            longest = longest.max(old.longest);
+        }
+
+        let metadata: String =
+            holder.metadata.iter().map(|(key, value)| format!("\n{key}={value}")).collect();
+        let keywords = format!("{name}\n{}{metadata}", summary(&holder)).to_lowercase();
         self.0.insert(name, Entry { holder, read_at: Instant::now(), longest, keywords });
     }
 
@@ -76,12 +84,17 @@ impl Locks {
     pub(super) fn select(&self, filter: &str, sort: Sort) -> Vec<(&LockName, &Entry)> {
         let filter = filter.to_lowercase();
         let mut rows: Vec<_> =
-            self.0.iter().filter(|(_, it)| it.keywords.contains(&filter)).collect();
+            self.0.iter().filter(|(_, entry)| entry.keywords.contains(&filter)).collect();
+
         match sort {
             Sort::Name => {}
-            Sort::Age => rows.sort_by_key(|(_, it)| (it.holder.since.is_none(), it.holder.since)),
-            Sort::Ttl => rows.sort_by_key(|(_, it)| it.holder.remaining.unwrap_or(Duration::MAX)),
-            Sort::Waiters => rows.sort_by_key(|(_, it)| Reverse(it.holder.waiting)),
+            Sort::Age => {
+                rows.sort_by_key(|(_, entry)| (entry.holder.since.is_none(), entry.holder.since));
+            }
+            Sort::Ttl => {
+                rows.sort_by_key(|(_, entry)| entry.holder.remaining.unwrap_or(Duration::MAX));
+            }
+            Sort::Waiters => rows.sort_by_key(|(_, entry)| Reverse(entry.holder.waiting)),
         }
         rows
     }
@@ -89,9 +102,16 @@ impl Locks {
 
 /// Describes a holder for a narrow column. The text is untrusted.
 pub(super) fn summary(holder: &HolderView) -> String {
-    let count = holder.sharing.as_ref().map(|sharing| format!("({}) ", sharing.holders));
-    let label = holder.label.as_ref().map(|label| format!("{label} "));
-    let pid = holder.pid.map(|pid| format!("{pid}@"));
-    let known: String = [count, label, pid].into_iter().flatten().collect();
-    known + holder.host.as_deref().unwrap_or("-")
+    let mut text = String::new();
+    if let Some(sharing) = &holder.sharing {
+        text.push_str(&format!("({}) ", sharing.holders));
+    }
+    if let Some(label) = &holder.label {
+        text.push_str(&format!("{label} "));
+    }
+    if let Some(pid) = holder.pid {
+        text.push_str(&format!("{pid}@"));
+    }
+    text.push_str(holder.host.as_deref().unwrap_or("-"));
+    text
 }

@@ -34,12 +34,14 @@ const FRAME_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) fn execute(arguments: &Top) -> Result<u8, Failure> {
     // The library's notices would overwrite the screen. The first subscriber stays installed.
     let _ = subscriber::set_global_default(NoSubscriber::new());
+
     let context = Context::load(arguments)?;
     let prefix = names::prefix(arguments.prefix.as_deref(), arguments.name.encoding())?;
     let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
     if is_dumb || !io::stdin().is_terminal() || !io::stdout().is_terminal() {
         return Err(Failure::usage("top needs an interactive terminal; use `ls` or `watch`"));
     }
+
     let broken = |error| Failure::internal(format!("can't use the terminal: {error}"));
     let signals = Signals::install().map_err(broken)?;
     let client = context.store.open()?;
@@ -51,6 +53,7 @@ pub(super) fn execute(arguments: &Top) -> Result<u8, Failure> {
 
         // Report a wrong URL or permission before taking over the screen.
         client.scan(&prefix).next_page().await.map_err(|error| context.failure(&error))?;
+
         let app = RefCell::new(App::new(client.store_display(), client.capabilities()));
         let (requests, confirmed) = mpsc::unbounded_channel();
         let mut actions = std::pin::pin!(actions::apply(&client, confirmed, &app));
@@ -60,11 +63,16 @@ pub(super) fn execute(arguments: &Top) -> Result<u8, Failure> {
             never = feed::refresh(&client, &app) => match never {},
             () = &mut actions => return Ok(None),
         };
+
         // Finish an action that was confirmed just before quitting.
         let _ = tokio::time::timeout(context::CLOSE_WITHIN, actions).await;
         end.map_err(broken)
     })?;
-    signal.map_or(Ok(0), |signal| child::die_of(signal))
+
+    match signal {
+        Some(signal) => child::die_of(signal),
+        None => Ok(0),
+    }
 }
 
 /// Runs until the user quits, or returns the signal that ends the process.
@@ -73,9 +81,15 @@ async fn interact(
     signals: &Signals,
     requests: UnboundedSender<Request>,
 ) -> io::Result<Option<Signal>> {
-    let (mut screen, mut next_frame) = (None, Instant::now());
+    let mut screen = None;
+    let mut next_frame = Instant::now();
+
     loop {
-        match tokio::time::timeout(KEY_INTERVAL, signals.next()).await.ok().transpose()? {
+        let signal = match tokio::time::timeout(KEY_INTERVAL, signals.next()).await {
+            Ok(signal) => Some(signal?),
+            Err(_elapsed) => None,
+        };
+        match signal {
             None | Some(Signal::CHILD | Signal::WINCH) => {}
             // The shell may have changed the terminal while this process was stopped.
             Some(Signal::CONT) => screen = None,
@@ -85,20 +99,25 @@ async fn interact(
             }
             signal => return Ok(signal),
         }
+
         let screen = match &mut screen {
             Some(screen) => screen,
             None if child::is_in_background() => continue,
             None => screen.insert(Screen::enter()?),
         };
+
         let mut app = app.borrow_mut();
         for key in screen.keys()? {
             match app.press(key) {
                 Some(Effect::Quit) => return Ok(None),
-                Some(Effect::Apply(request)) => drop(requests.send(*request)),
+                Some(Effect::Apply(request)) => {
+                    let _ = requests.send(*request);
+                }
                 None => {}
             }
             screen.draw(|frame| draw::frame(frame, &mut app))?;
         }
+
         if Instant::now() >= next_frame {
             screen.draw(|frame| draw::frame(frame, &mut app))?;
             next_frame = Instant::now() + FRAME_INTERVAL;

@@ -20,19 +20,24 @@ pub(super) struct Screen {
 
 impl Screen {
     pub(super) fn enter() -> io::Result<Self> {
-        let terminal = ManuallyDrop::new(Terminal::new(TermionBackend::new(io::stdout()))?);
-        let this = Self { terminal, saved: tcgetattr(stdin())?, input: Vec::new() };
+        let backend = TermionBackend::new(io::stdout());
+        let terminal = ManuallyDrop::new(Terminal::new(backend)?);
+        let saved = tcgetattr(stdin())?;
+        let this = Self { terminal, saved, input: Vec::new() };
+
         let mut raw = this.saved.clone();
         raw.make_raw();
         // Keep ^C and ^Z as signals.
         raw.local_modes |= LocalModes::ISIG;
         tcsetattr(stdin(), OptionalActions::Now, &raw)?;
+
         write!(io::stdout(), "{}{}", screen::ToAlternateScreen, clear::All)?;
         Ok(this)
     }
 
     pub(super) fn draw(&mut self, render: impl FnOnce(&mut Frame<'_>)) -> io::Result<()> {
-        self.terminal.draw(render).map(drop)
+        self.terminal.draw(render)?;
+        Ok(())
     }
 
     /// Returns the keys typed since the last call, without blocking.
