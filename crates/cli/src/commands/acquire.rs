@@ -19,6 +19,7 @@ pub(super) fn execute(arguments: &Acquire) -> Result<u8, Failure> {
     context.check_lease(context.settings.ttl.as_ref())?;
     let names = context.names(&arguments.names, arguments.name.encoding())?;
     let mode = guard::mode_of(&context.settings, &names)?;
+
     // Install before any thread starts, so that all threads inherit the signal mask.
     let signals = Signals::install()
         .map_err(|error| Failure::internal(format!("can't install signal handlers: {error}")))?;
@@ -36,7 +37,9 @@ async fn acquire(
     signals: &Signals,
 ) -> Result<u8, Failure> {
     let store = client.store_display();
-    let (identity, floor) = (&arguments.identity, arguments.floor.parse(mode)?);
+    let identity = &arguments.identity;
+    let floor = arguments.floor.parse(mode)?;
+
     // The lease outlives this process, which renews nothing.
     let mutex = identity.apply(client.mutexes(names))?.ttl(context.ttl());
     let mutex = mutex.bind(Binding::Unbound).unattended();
@@ -48,11 +51,14 @@ async fn acquire(
         floor,
         is_standby: false,
     };
+
     let detach = async |guard: AnyGuard| {
         let records = guard.records(&context.settings, client, names, mode, context.ttl());
-        Ok((records, guard.detach().await.map_err(|error| context.failure(&error))?))
+        let token = guard.detach().await.map_err(|error| context.failure(&error))?;
+        Ok((records, token))
     };
     let (records, token) = waiting::acquire(context, &request, signals, detach).await?;
+
     let what = names::shown(names);
     let output = if context.settings.json {
         let with_token = |record| Record {
@@ -65,6 +71,7 @@ async fn acquire(
     } else {
         format!("{}\n", token.reveal())
     };
+
     if let Err(error) = view::try_print(&output) {
         let released = token.lease(client, names)?.try_release().await;
         let rest = match released {
@@ -77,6 +84,7 @@ async fn acquire(
         };
         return Err(Failure::internal(format!("can't write the token of {what}: {error}; {rest}")));
     }
+
     context.console.detail(|| {
         let ttl = duration::show(context.ttl());
         format!("acquired {what} for {ttl} [{store}]")

@@ -25,28 +25,35 @@ pub(super) fn execute(arguments: &Doctor) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let prefix = names::prefix(arguments.prefix.as_deref(), NameEncoding::Text)?;
     context.check_lease(context.settings.ttl.as_ref())?;
+
     let report = context.with_client(async |client| {
         // The diagnosis covers a wrong password too.
         client.warm_up().await;
 
-        let report = client.doctor(Options::default().ttl(context.ttl()).prefix(prefix)).await;
-        report.map_err(|error| Failure::of_library(&error))
+        let options = Options::default().ttl(context.ttl()).prefix(prefix);
+        client.doctor(options).await.map_err(|error| Failure::of_library(&error))
     })?;
-    let (settings, status) = (settings(&context), report.status());
-    view::print(&if context.settings.json {
+
+    let settings = settings(&context);
+    let status = report.status();
+    let output = if context.settings.json {
         let settings = settings.into_iter().map(|line| Check::ok("setting", line));
         let mut guarantee = Check::ok("guarantee", report.guarantee);
         guarantee.status = status;
         settings.chain(report.checks).chain([guarantee]).map(|check| json(&check)).collect()
     } else {
         format!("{}\n\n{report}\n", settings.join("\n"))
-    })?;
-    Ok(u8::from(status >= if arguments.strict { Status::Warn } else { Status::Fail }))
+    };
+    view::print(&output)?;
+
+    let fails_at = if arguments.strict { Status::Warn } else { Status::Fail };
+    if status >= fails_at { Ok(1) } else { Ok(0) }
 }
 
 fn settings(context: &Context) -> Vec<String> {
     let mut lines = vec![context.store.describe_source()];
     lines.extend_from_slice(&context.settings.sources);
+
     if context.settings.dialect.is_none() {
         lines.push("dialect = native (default)".to_owned());
     }
@@ -56,11 +63,13 @@ fn settings(context: &Context) -> Vec<String> {
     if context.store.is_quorum() && context.settings.max_ttl.is_none() {
         lines.push(format!("max-ttl = {} (default)", duration::show(context.max_ttl())));
     }
+
     lines.iter().map(|line| clean(&redact(line.trim_start_matches("setting ")))).collect()
 }
 
 fn json(check: &Check) -> String {
     let Check { name, status, detail, fix, .. } = check;
     let line = Line { check: name, status: status.to_string(), detail, fix: fix.as_deref() };
-    view::escape_invisible(&serde_json::to_string(&line).unwrap_or_default()) + "\n"
+    let json = serde_json::to_string(&line).unwrap_or_default();
+    view::escape_invisible(&json) + "\n"
 }

@@ -16,13 +16,14 @@ use crate::base::{duration, names};
 use crate::child::{CommandCount, Signals, StopReason, Watchdog};
 use crate::locking::context::Context;
 use crate::locking::waiting;
-use crate::runner::{self, Job, Runner};
+use crate::runner::{self, Ended, Job, Runner};
 use crate::settings::{OnLost, Restart, Settings};
 
 /// Runs the command whenever this process is the leader, and returns the exit code.
 pub(super) fn execute(arguments: &Elect) -> Result<u8, Failure> {
     let mut context = Context::load(arguments)?;
     for_elections(&mut context.settings);
+
     let encoding = arguments.name.encoding();
     let names = context.names(std::slice::from_ref(&arguments.election), encoding)?;
     let restart = context.settings.restart;
@@ -36,6 +37,7 @@ pub(super) fn execute(arguments: &Elect) -> Result<u8, Failure> {
         health: health.as_ref(),
         command: &arguments.command,
     };
+
     runner::with_runner(&context, job, CommandCount::Many, async |runner, watchdog, signals| {
         let mut election = runner.client.election(names.first().clone());
         if context.settings.allow_unfenced {
@@ -43,6 +45,7 @@ pub(super) fn execute(arguments: &Elect) -> Result<u8, Failure> {
         } else {
             require_fencing(runner.client)?;
         }
+
         if !context.settings.has_explicit_store() {
             context.console.warning(&format!(
                 "no store is set, so this election uses the default local file {} and covers only \
@@ -50,21 +53,24 @@ pub(super) fn execute(arguments: &Elect) -> Result<u8, Failure> {
                 runner.client.store_display()
             ));
         }
+
         // The leader's info is published through `--meta`.
-        Candidate { runner, mutex: election.mutex(""), restart }.lead(watchdog, signals).await
+        let candidate = Candidate { runner, mutex: election.mutex(""), restart };
+        candidate.lead(watchdog, signals).await
     })
 }
 
 /// Rejects a store without fencing tokens, as the library does, but names the flag that allows it.
 fn require_fencing(client: &Client) -> Result<(), Failure> {
-    let can = client.capabilities();
-    if can.fencing {
+    let capabilities = client.capabilities();
+    if capabilities.fencing {
         return Ok(());
     }
+
     Err(Failure::usage(format!(
         "the {} dialect has no fencing tokens, so a stale leader's writes can't be rejected; pass \
          --allow-unfenced to continue",
-        can.dialect
+        capabilities.dialect
     )))
 }
 
@@ -89,6 +95,7 @@ impl Candidate<'_> {
         let clock = self.runner.client.clock();
         let console = &self.runner.context.console;
         let what = names::shown(self.runner.job.names);
+
         let mut pauses = Backoff::default();
         let mut has_store_worked = false;
         loop {
@@ -103,12 +110,10 @@ impl Candidate<'_> {
                         Next::CampaignAfterPause => {
                             let status = ended.outcome.status;
                             console.notice(&format!("{what}: the command ended with {status}"));
-                            let pause = pauses.after(clock.now().saturating_since(began));
-                            // Without a queue, a standby needs time to notice the vacancy.
-                            let is_unhealthy =
-                                ended.outcome.stopped_by_us == Some(StopReason::Unhealthy);
-                            let check = self.runner.job.health.filter(|_| is_unhealthy);
-                            check.map_or(pause, |check| pause.max(check.interval))
+
+                            let term = clock.now().saturating_since(began);
+                            let pause = pauses.after(term);
+                            pause.max(self.shortest_pause(&ended))
                         }
                     }
                 }
@@ -123,18 +128,32 @@ impl Candidate<'_> {
                     pauses.after(Duration::ZERO)
                 }
             };
+
             self.rest(pause, signals).await?;
+        }
+    }
+
+    /// Returns the least time to pause after a term, whatever the back-off.
+    fn shortest_pause(&self, ended: &Ended) -> Duration {
+        let is_unhealthy = ended.outcome.stopped_by_us == Some(StopReason::Unhealthy);
+        match self.runner.job.health {
+            // Without a queue, a standby needs time to notice the vacancy.
+            Some(check) if is_unhealthy => check.interval,
+            _ => Duration::ZERO,
         }
     }
 
     /// Pauses before the next campaign, so that another candidate can take over.
     async fn rest(&self, pause: Duration, signals: &Signals) -> Result<(), Failure> {
-        let (console, names) = (&self.runner.context.console, self.runner.job.names);
+        let console = &self.runner.context.console;
+        let names = self.runner.job.names;
         let what = names::shown(names);
-        console.notice(&match pause {
-            Duration::ZERO => format!("{what}: campaigning again"),
-            _ => format!("{what}: campaigning again in {}", duration::show(pause)),
-        });
+        if pause.is_zero() {
+            console.notice(&format!("{what}: campaigning again"));
+        } else {
+            console.notice(&format!("{what}: campaigning again in {}", duration::show(pause)));
+        }
+
         let clock = self.runner.client.clock();
         let end = clock.now().saturating_add(pause);
         tokio::select! {

@@ -13,6 +13,7 @@ use fencelock::{
     config::QuorumBuilder,
 };
 use serde::Serialize;
+use tokio::task::JoinHandle;
 
 use self::peers::Peer;
 use crate::args::Init;
@@ -50,6 +51,13 @@ impl Line {
     }
 }
 
+/// The initialisation of one server.
+enum Attempt {
+    Started(JoinHandle<Result<Initialised, fencelock::Error>>),
+    /// The server is empty, although this peer holds locks.
+    Refused(Peer),
+}
+
 pub(super) fn execute(arguments: &Init) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let max_ttl = context.max_ttl();
@@ -59,76 +67,96 @@ pub(super) fn execute(arguments: &Init) -> Result<u8, Failure> {
             context.store.label(local)
         )));
     }
+
     if context.store.nodes().iter().any(Node::is_postgres) {
         return create_table(&context);
     }
+
     let if_used = if arguments.yes { IfUsed::Accept } else { IfUsed::Refuse };
-    context::block_on(async {
-        let suspects = match if_used {
-            IfUsed::Refuse => peers::suspects(&context, max_ttl).await,
-            _ => BTreeMap::new(),
-        };
-        let dialect = context.store.selected_dialect();
-        let nodes = context.store.nodes().iter().enumerate();
-        let pending: Vec<_> = nodes
-            .map(|(position, node)| {
-                let pending = match suspects.get(&position) {
-                    Some(peer) => Err(peer.clone()),
-                    None => {
-                        let builder = context.store.builder(node, dialect);
-                        Ok(tokio::spawn(builder.initialise(max_ttl, if_used)))
-                    }
-                };
-                (context.store.label(node), pending)
-            })
-            .collect();
-        let mut worst = None;
-        let mut recorded = None;
-        for (store, pending) in pending {
-            let code = match pending {
-                Err(peer) => Some(refuse(&context, store, &peer)?),
-                Ok(pending) => {
-                    let result = pending.await.map_err(|error| {
-                        Failure::internal(format!("can't initialise {store}: {error}"))
-                    })?;
-                    if let Ok(Initialised::Written { max_ttl } | Initialised::Already { max_ttl }) =
-                        result
-                    {
-                        recorded = recorded.max(Some(max_ttl));
-                    }
-                    report(&context, store, &result)?
+    context::block_on(initialise(&context, max_ttl, if_used))
+}
+
+/// Initialises the Redis servers, and reports their results in order.
+async fn initialise(context: &Context, max_ttl: Duration, if_used: IfUsed) -> Result<u8, Failure> {
+    let attempts = start_attempts(context, max_ttl, if_used).await;
+
+    let mut first_failure = None;
+    let mut recorded = None;
+    for (store, attempt) in attempts {
+        let code = match attempt {
+            Attempt::Refused(peer) => Some(refuse(context, store, &peer)?),
+            Attempt::Started(task) => {
+                let result = task.await.map_err(|error| {
+                    Failure::internal(format!("can't initialise {store}: {error}"))
+                })?;
+                if let Ok(Initialised::Written { max_ttl } | Initialised::Already { max_ttl }) =
+                    result
+                {
+                    recorded = recorded.max(Some(max_ttl));
                 }
-            };
-            if let Some(code) = code {
-                worst.get_or_insert(code);
+                report(context, store, &result)?
             }
-        }
-        if let Some(recorded) = recorded
-            && recorded > max_ttl
-            && context.settings.max_ttl.is_some()
-        {
+        };
+        first_failure = first_failure.or(code);
+    }
+
+    if let Some(recorded) = recorded {
+        if recorded > max_ttl && context.settings.max_ttl.is_some() {
             context.console.warning(&format!(
                 "the maximum TTL stays {recorded:?}, because init never lowers it; to use \
                  {max_ttl:?}, stop all clients, let their locks expire and delete the key ending \
                  in `!boot` on each server first"
             ));
         }
-        if let Some(recorded) = recorded.filter(|recorded| *recorded != QuorumBuilder::MAX_TTL) {
-            warn_of_other_clients(&context, recorded);
+        if recorded != QuorumBuilder::MAX_TTL {
+            warn_of_other_clients(context, recorded);
         }
+    }
+
+    match first_failure {
         // Each server's failure has been printed.
-        worst.map_or(Ok(0), |code| Err(Failure::silent(code)))
-    })
+        Some(code) => Err(Failure::silent(code)),
+        None => Ok(0),
+    }
+}
+
+/// Starts a task for each server that is not refused, and returns every server's label and attempt.
+async fn start_attempts(
+    context: &Context,
+    max_ttl: Duration,
+    if_used: IfUsed,
+) -> Vec<(String, Attempt)> {
+    let suspects = match if_used {
+        IfUsed::Refuse => peers::suspects(context, max_ttl).await,
+        _ => BTreeMap::new(),
+    };
+
+    let dialect = context.store.selected_dialect();
+    let mut attempts = Vec::new();
+    for (position, node) in context.store.nodes().iter().enumerate() {
+        let attempt = match suspects.get(&position) {
+            Some(peer) => Attempt::Refused(peer.clone()),
+            None => {
+                let builder = context.store.builder(node, dialect);
+                let task = tokio::spawn(builder.initialise(max_ttl, if_used));
+                Attempt::Started(task)
+            }
+        };
+        attempts.push((context.store.label(node), attempt));
+    }
+    attempts
 }
 
 fn create_table(context: &Context) -> Result<u8, Failure> {
     // This rejects an invalid URL, and a quorum.
     drop(context.store.open()?);
+
     let node = &context.store.nodes()[0];
     let builder = context.store.builder(node, context.store.selected_dialect());
     let result = context::block_on(async {
-        builder.create_table().await.map_err(|it| context.failure(&it))
+        builder.create_table().await.map_err(|error| context.failure(&error))
     });
+
     let (state, text) = match result {
         Ok(true) => ("initialised", "created the table"),
         Ok(false) => ("unchanged", "the table already exists"),
@@ -137,8 +165,10 @@ fn create_table(context: &Context) -> Result<u8, Failure> {
     let error = result.as_ref().err().and_then(Failure::message).map(str::to_owned);
     let store = context.store.label(node);
     let line = Line { store, state, max_ttl_ms: None, counts_in_ms: None, error };
+
     line.print(context)?;
     result?;
+
     if !context.settings.json {
         view::print(&format!("{}: {text}\n", line.store))?;
     }
@@ -161,6 +191,7 @@ fn refuse(context: &Context, store: String, peer: &Peer) -> Result<u8, Failure> 
          locks are still held",
         peer.store
     );
+
     let line = Line { store, state: "refused", max_ttl_ms: None, counts_in_ms: None, error: None };
     line.print(context)?;
     context.console.error(&text);
@@ -178,11 +209,13 @@ fn report(
     let mut code = None;
     let text = match result {
         Ok(Initialised::Written { max_ttl }) => {
-            (line.state, line.max_ttl_ms) = ("initialised", Some(millis(*max_ttl)));
+            line.state = "initialised";
+            line.max_ttl_ms = Some(millis(*max_ttl));
             format!("initialised: it can vote now, with a maximum TTL of {max_ttl:?}")
         }
         Ok(Initialised::Already { max_ttl }) => {
-            (line.state, line.max_ttl_ms) = ("unchanged", Some(millis(*max_ttl)));
+            line.state = "unchanged";
+            line.max_ttl_ms = Some(millis(*max_ttl));
             format!("already initialised, with a maximum TTL of {max_ttl:?}")
         }
         Ok(Initialised::Restarted { counts_in }) if counts_in.is_zero() => {
@@ -196,7 +229,8 @@ fn report(
             }
         }
         Ok(Initialised::Restarted { counts_in }) => {
-            (line.state, line.counts_in_ms) = ("refused", Some(millis(*counts_in)));
+            line.state = "refused";
+            line.counts_in_ms = Some(millis(*counts_in));
             code = Some(Exit::Busy.code());
             format!(
                 "was in use before it restarted and may have lost locks that are still held; it \
@@ -218,12 +252,14 @@ fn report(
             message
         }
     };
+
     line.print(context)?;
-    match (result, code) {
-        (Err(_), _) => context.console.error(&text),
-        (_, Some(_)) => context.console.error(&format!("{}: {text}", line.store)),
-        (_, None) if !context.settings.json => view::print(&format!("{}: {text}\n", line.store))?,
-        _ => {}
+    if result.is_err() {
+        context.console.error(&text);
+    } else if code.is_some() {
+        context.console.error(&format!("{}: {text}", line.store));
+    } else if !context.settings.json {
+        view::print(&format!("{}: {text}\n", line.store))?;
     }
     Ok(code)
 }

@@ -3,10 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use fencelock::{
-    LockName,
-    admin::{HolderView, Inspection},
-};
+use fencelock::{LockName, admin::Inspection};
 
 use crate::args::Ls;
 use crate::base::console::Console;
@@ -21,23 +18,27 @@ pub(super) fn execute(arguments: &Ls) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let prefix = names::prefix(arguments.prefix.as_deref(), arguments.name.encoding())?;
     context.warn_of_store_urls(arguments.prefix.as_slice());
+
     let client = context.store.open()?;
     context::block_on(async {
         let dialect = client.capabilities().dialect;
         let store = client.store_display();
+
         context.warm_up(&client).await?;
         let seen = client.scan(&prefix).collect(progress(&context.console)).await;
         context.console.clear_transient();
         context::close(client).await;
-        let held: Vec<(LockName, HolderView)> = seen
-            .map_err(|error| context.failure(&error))?
-            .into_iter()
-            .filter_map(|(name, seen)| match seen {
-                Inspection::Held(holder) => Some((name, holder)),
-                _ => None,
-            })
-            .filter(|(name, _)| is_listed(name, dialect, &prefix))
-            .collect();
+
+        let seen = seen.map_err(|error| context.failure(&error))?;
+        let mut held = Vec::new();
+        for (name, state) in seen {
+            if let Inspection::Held(holder) = state
+                && is_listed(&name, dialect, &prefix)
+            {
+                held.push((name, holder));
+            }
+        }
+
         if context.settings.json {
             let lines =
                 held.iter().map(|(name, holder)| Record::held(name, holder, dialect).to_line());
@@ -45,23 +46,33 @@ pub(super) fn execute(arguments: &Ls) -> Result<u8, Failure> {
         } else {
             view::print(&view::list(&held, io::stdout().is_terminal()))?;
         }
-        if let Some(why) = notices::missing_table().filter(|_| held.is_empty()) {
-            context.console.notice(&format!("{why} [{store}]"));
-        } else if held.is_empty() && !context.settings.json {
-            // Use standard error, so that a script that counts lines still gets zero.
-            let which = match prefix.is_empty() {
-                true => String::new(),
-                false => format!(" starting with `{}`", String::from_utf8_lossy(&prefix)),
-            };
-            context.console.notice(&format!("no lock{which} is held [{store}]"));
+
+        if held.is_empty() {
+            report_empty(&context, &prefix, &store);
         }
         Ok(0)
     })
 }
 
+/// Explains an empty list on standard error, so that a script that counts lines still gets zero.
+fn report_empty(context: &Context, prefix: &[u8], store: &str) {
+    if let Some(why) = notices::missing_table() {
+        context.console.notice(&format!("{why} [{store}]"));
+    } else if !context.settings.json {
+        let which = if prefix.is_empty() {
+            String::new()
+        } else {
+            format!(" starting with `{}`", String::from_utf8_lossy(prefix))
+        };
+        context.console.notice(&format!("no lock{which} is held [{store}]"));
+    }
+}
+
 /// Returns a callback that updates a status line, starting after half a second.
 fn progress(console: &Console) -> impl FnMut(usize) {
-    let (start, mut due) = (Instant::now(), Duration::from_millis(500));
+    let start = Instant::now();
+    let mut due = Duration::from_millis(500);
+
     move |found| {
         let elapsed = start.elapsed();
         if elapsed >= due {

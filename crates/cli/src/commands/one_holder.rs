@@ -9,7 +9,7 @@ use crate::base::exit::Exit;
 use crate::base::failure::Failure;
 use crate::base::names;
 use crate::locking::context::Context;
-use crate::view::{self, Record};
+use crate::view::{self, Entry, Record};
 
 #[derive(Clone, Copy)]
 pub(super) enum Action {
@@ -26,29 +26,34 @@ pub(super) async fn apply(
 ) -> Result<u8, Failure> {
     let failure = |error| context.failure(&error);
     let mut details = client.details(name).await.map_err(failure)?;
-    let (result, done) = match action {
-        Action::Revoke => (client.revoke_holder(name, number).await, "asked for a release by"),
-        Action::ForceRelease => {
-            (client.danger().force_release_holder(name, number).await, "force-released")
-        }
+    let result = match action {
+        Action::Revoke => client.revoke_holder(name, number).await,
+        Action::ForceRelease => client.danger().force_release_holder(name, number).await,
     };
-    let (store, flags, word) =
-        (client.store_display(), context.store.flags(), names::shell_words([name]));
+
+    let store = client.store_display();
+    let flags = context.store.flags();
+    let word = names::shell_words([name]);
     match result.map_err(failure)? {
         Conditional::Applied => {
             // A second inspection would miss a holder that releases at once.
             let holder = affected(&mut details.state, &mut details.shares, number, action);
-            view::print(&if context.settings.json {
+            let output = if context.settings.json {
                 let dialect = client.capabilities().dialect;
                 let record = match &details.state {
                     Inspection::Held(all) => Record::held(name, all, dialect),
                     _ => Record::new(name, dialect),
                 };
-                record.with_details(&details, true).for_holder(&(&holder).into()).to_line()
+                record.with_details(&details, true).for_holder(&Entry::from(&holder)).to_line()
             } else {
+                let done = match action {
+                    Action::Revoke => "asked for a release by",
+                    Action::ForceRelease => "force-released",
+                };
                 let who = view::describe_holders(&holder);
                 format!("{done} holder {number} of lock `{name}`, {who} [{store}]\n")
-            })?;
+            };
+            view::print(&output)?;
             Ok(0)
         }
         Conditional::Unattended => Err(Failure::usage(format!(
@@ -80,11 +85,16 @@ fn affected(
         Inspection::Held(all) => Some(all),
         _ => None,
     };
+
     let holders = shares.iter_mut().chain(all).chain([&mut unseen]);
     let mut found = None;
     for holder in holders.filter(|holder| holder.number == Some(number)) {
-        holder.revoked |= matches!(action, Action::Revoke);
-        found.get_or_insert_with(|| holder.clone());
+        if matches!(action, Action::Revoke) {
+            holder.revoked = true;
+        }
+        if found.is_none() {
+            found = Some(holder.clone());
+        }
     }
     found.unwrap_or(unseen)
 }

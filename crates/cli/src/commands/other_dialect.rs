@@ -19,23 +19,28 @@ pub(super) struct Other {
 
 /// Looks for a holder in the other default dialects, unless the user selected a dialect.
 pub(super) async fn holds(context: &Context, name: &LockName) -> Result<Option<Other>, Failure> {
-    let others = context.store.dialects().into_iter();
-    for dialect in
-        others.filter(|dialect| context.store.dialect().is_none() && *dialect != Dialect::NATIVE)
-    {
+    if context.store.dialect().is_some() {
+        return Ok(None);
+    }
+
+    for dialect in context.store.dialects() {
+        if dialect == Dialect::NATIVE {
+            continue;
+        }
+
         let client = context.store.open_in(dialect)?;
         client.warm_up().await;
         let seen = client.inspect(name.clone()).await;
         let store = client.store_display();
         context::close(client).await;
-        // The ACL may cover only the native keys, and the user did not request this dialect.
-        if matches!(&seen, Err(error) if error.kind() == ErrorKind::Denied) {
-            continue;
-        }
-        match seen.map_err(|error| context.failure(&error))? {
-            Inspection::Held(_) => return Ok(Some(Other { dialect, store })),
-            Inspection::Foreign(kind) => report_value(context, name, &store, &kind),
-            _ => {}
+
+        match seen {
+            Ok(Inspection::Held(_)) => return Ok(Some(Other { dialect, store })),
+            Ok(Inspection::Foreign(kind)) => report_value(context, name, &store, &kind),
+            Ok(_) => {}
+            // The ACL may cover only the native keys, and the user did not request this dialect.
+            Err(error) if error.kind() == ErrorKind::Denied => {}
+            Err(error) => return Err(context.failure(&error)),
         }
     }
     Ok(None)

@@ -20,8 +20,12 @@ pub(super) fn completions(arguments: &Completions) -> Result<u8, Failure> {
 pub(super) fn manual(arguments: &Man) -> Result<u8, Failure> {
     let pages = pages()
         .map_err(|error| Failure::internal(format!("can't generate the manual: {error}")))?;
+
     match &arguments.dir {
-        None => view::print(&pages.iter().map(|(_, text)| text.as_str()).collect::<String>())?,
+        None => {
+            let manual: String = pages.iter().map(|(_, text)| text.as_str()).collect();
+            view::print(&manual)?;
+        }
         Some(folder) => {
             for (file, text) in &pages {
                 write(folder, file, text)?;
@@ -33,14 +37,18 @@ pub(super) fn manual(arguments: &Man) -> Result<u8, Failure> {
 
 fn write(folder: &Path, file: &str, text: &str) -> Result<(), Failure> {
     let path = folder.join(file);
-    let written = fs::create_dir_all(folder).and_then(|()| fs::write(&path, text));
-    written.map_err(|error| Failure::internal(format!("can't write {}: {error}", path.display())))
+    let cannot_write =
+        |error| Failure::internal(format!("can't write {}: {error}", path.display()));
+
+    fs::create_dir_all(folder).map_err(cannot_write)?;
+    fs::write(&path, text).map_err(cannot_write)
 }
 
 /// Returns the file name and text of the main page and of each command's page.
 fn pages() -> io::Result<Vec<(String, String)>> {
     let mut program = Cli::command();
     program.build();
+
     let mut pages = vec![page("fencelock", program.clone())?];
     for command in program.get_subcommands().filter(|command| command.get_name() != "help") {
         let name = format!("fencelock-{}", command.get_name());

@@ -20,28 +20,38 @@ use crate::locking::loss;
 use crate::view::{self, Record};
 
 pub(super) fn execute(arguments: &Release) -> Result<u8, Failure> {
-    let token = (!arguments.force).then(|| token::read(&arguments.token));
-    let valid = token.as_ref().and_then(|token| token.as_ref().ok().map(Credential::token));
-    let context = Context::load_for(arguments, valid)?;
+    if arguments.force {
+        return execute_forced(arguments);
+    }
+
+    let token = token::read(&arguments.token);
+    let valid_token = token.as_ref().ok().map(Credential::token);
+    let context = Context::load_for(arguments, valid_token)?;
     let names = context.names(&arguments.names, arguments.name.encoding())?;
-    let Some(token) = token else {
-        if arguments.holder.is_some() && names.len() > 1 {
-            return Err(Failure::usage("--holder takes exactly one lock name"));
-        }
-        if !arguments.yes {
-            confirm(&context, &names, arguments.holder)?;
-        }
-        return context.with_warm_client(async |client| match arguments.holder {
-            Some(number) => {
-                one_holder::apply(&context, client, names.first(), number, Action::ForceRelease)
-                    .await
-            }
-            None => force(&context, client, &names).await,
-        });
-    };
     let token = token?;
+
     context.with_warm_client(async |client| {
-        release(&context, client, &token.lease(client, &names)?).await
+        let lease = token.lease(client, &names)?;
+        release(&context, client, &lease).await
+    })
+}
+
+fn execute_forced(arguments: &Release) -> Result<u8, Failure> {
+    let context = Context::load_for(arguments, None)?;
+    let names = context.names(&arguments.names, arguments.name.encoding())?;
+    if arguments.holder.is_some() && names.len() > 1 {
+        return Err(Failure::usage("--holder takes exactly one lock name"));
+    }
+
+    if !arguments.yes {
+        confirm(&context, &names, arguments.holder)?;
+    }
+
+    context.with_warm_client(async |client| match arguments.holder {
+        Some(number) => {
+            one_holder::apply(&context, client, names.first(), number, Action::ForceRelease).await
+        }
+        None => force(&context, client, &names).await,
     })
 }
 
@@ -50,25 +60,19 @@ pub(super) fn execute(arguments: &Release) -> Result<u8, Failure> {
 /// A store treats a repeated release as a retry and confirms it again. A second invocation must
 /// fail instead, so the holder is inspected first.
 async fn release(context: &Context, client: &Client, lease: &TokenLease) -> Result<u8, Failure> {
-    let (store, names, hash) = (client.store_display(), lease.names(), lease.token_hash());
+    let store = client.store_display();
+    let names = lease.names();
+    let hash = lease.token_hash();
     let what = names::shown(names);
-    let mut all_held = true;
-    // The redislock dialects remember no releases, and raw values show no token to compare.
-    for name in names.iter().filter(|_| !client.capabilities().whole_values) {
-        let seen = match inspect(client, name).await {
-            // An inspection can need permissions that the release does not.
-            Err(error) if error.kind() == ErrorKind::Denied => continue,
-            seen => seen.map_err(|error| context.failure(&error))?,
-        };
-        // If the list of holders is truncated, rely on the reply to the release.
-        all_held &= matches!(seen, Inspection::Held(holder) if view::is_held_by(&holder, &hash) != Some(false));
-    }
+    let all_held = may_hold_all(context, client, names, &hash).await?;
+
     let not_held = |why: &str| {
         let message = format!("the token does not hold {what} in {store}: {why}");
         Err(Failure::new(Exit::Lost, message))
     };
     // Release in any case, because some of the names may still be held.
-    match lease.try_release().await.map_err(|error| Failure::of_library(&error))? {
+    let released = lease.try_release().await.map_err(|error| Failure::of_library(&error))?;
+    match released {
         Released::Held if all_held => {}
         Released::Unknown => {
             let message = format!(
@@ -83,6 +87,7 @@ async fn release(context: &Context, client: &Client, lease: &TokenLease) -> Resu
         }
         _ => return not_held("it expired or was already released"),
     }
+
     context.console.detail(|| format!("released {what} [{store}]"));
     if context.settings.json {
         let dialect = client.capabilities().dialect;
@@ -95,9 +100,37 @@ async fn release(context: &Context, client: &Client, lease: &TokenLease) -> Resu
     Ok(0)
 }
 
+/// Returns `false` if an inspection shows that the token does not hold one of the names.
+async fn may_hold_all(
+    context: &Context,
+    client: &Client,
+    names: &Names,
+    token_hash: &str,
+) -> Result<bool, Failure> {
+    // The redislock dialects remember no releases, and raw values show no token to compare.
+    if client.capabilities().whole_values {
+        return Ok(true);
+    }
+
+    let mut all_held = true;
+    for name in names {
+        let may_hold = match inspect(client, name).await {
+            // If the list of holders is truncated, rely on the reply to the release.
+            Ok(Inspection::Held(holder)) => view::is_held_by(&holder, token_hash).unwrap_or(true),
+            Ok(_) => false,
+            // An inspection can need permissions that the release does not.
+            Err(error) if error.kind() == ErrorKind::Denied => continue,
+            Err(error) => return Err(context.failure(&error)),
+        };
+        all_held &= may_hold;
+    }
+    Ok(all_held)
+}
+
 /// Inspects a lock, retrying a transient refusal for as long as a release would.
 async fn inspect(client: &Client, name: &LockName) -> Result<Inspection, fencelock::Error> {
     const PAUSE: Duration = Duration::from_millis(50);
+
     let start = Instant::now();
     loop {
         match client.inspect(name).await {
@@ -112,6 +145,7 @@ async fn inspect(client: &Client, name: &LockName) -> Result<Inspection, fencelo
 async fn force(context: &Context, client: &Client, names: &Names) -> Result<u8, Failure> {
     let dialect = client.capabilities().dialect;
     let store = client.store_display();
+
     for name in names {
         let removed = client.danger().force_release(name).await;
         let removed = removed.map_err(|error| context.failure(&error))?;
@@ -124,6 +158,7 @@ async fn force(context: &Context, client: &Client, names: &Names) -> Result<u8, 
             }
             continue;
         };
+
         if context.settings.json {
             view::print(&Record::held(name, &holder, dialect).to_line())?;
         } else {
@@ -159,26 +194,15 @@ fn confirm(context: &Context, names: &Names, holder: Option<u64>) -> Result<(), 
         ));
     };
     let mut lines = BufReader::new(&terminal).lines();
+
     // The client is closed before the question, which may stay open for a long time.
-    let questions = context.with_warm_client(async |client| {
-        let mut questions = Vec::new();
-        for name in names {
-            let ends = match (holder, client.inspect(name).await) {
-                (Some(number), _) => format!("only its holder {number}"),
-                (None, Ok(Inspection::Held(holder))) => view::count_holders(&holder),
-                (None, Ok(_)) => "no holder at present".to_owned(),
-                (None, Err(error)) if error.kind() == ErrorKind::Denied => {
-                    "every holder".to_owned()
-                }
-                (None, Err(error)) => return Err(context.failure(&error)),
-            };
-            questions.push(format!("force-release lock `{name}`, which ends {ends}?"));
-        }
-        Ok(questions)
-    })?;
+    let questions =
+        context.with_warm_client(async |client| questions(context, client, names, holder).await)?;
+
     for (name, question) in names.iter().zip(questions) {
         let prompt = format!("fencelock: {question} Type its name to confirm: ");
         (&terminal).write_all(prompt.as_bytes()).map_err(cannot_ask)?;
+
         let answer = lines.next().transpose().map_err(cannot_ask)?.unwrap_or_default();
         if answer.trim_end() != name.to_string() {
             return Err(Failure::usage(format!(
@@ -187,6 +211,31 @@ fn confirm(context: &Context, names: &Names, holder: Option<u64>) -> Result<(), 
         }
     }
     Ok(())
+}
+
+/// Returns a question for each name, which says whom a forced release would affect.
+async fn questions(
+    context: &Context,
+    client: &Client,
+    names: &Names,
+    holder: Option<u64>,
+) -> Result<Vec<String>, Failure> {
+    let mut questions = Vec::new();
+    for name in names {
+        let seen = client.inspect(name).await;
+        let ends = if let Some(number) = holder {
+            format!("only its holder {number}")
+        } else {
+            match seen {
+                Ok(Inspection::Held(holder)) => view::count_holders(&holder),
+                Ok(_) => "no holder at present".to_owned(),
+                Err(error) if error.kind() == ErrorKind::Denied => "every holder".to_owned(),
+                Err(error) => return Err(context.failure(&error)),
+            }
+        };
+        questions.push(format!("force-release lock `{name}`, which ends {ends}?"));
+    }
+    Ok(questions)
 }
 
 #[allow(clippy::needless_pass_by_value)] // `map_err` passes the error by value.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Client, LockName, admin::Inspection, token::TokenLease};
+use fencelock::{Client, LockName, admin::Inspection, sync::Names, token::TokenLease};
 
 use super::token;
 use crate::args::Renew;
@@ -15,9 +15,11 @@ use crate::view::{self, Record, millis};
 
 pub(super) fn execute(arguments: &Renew) -> Result<u8, Failure> {
     let token = token::read(&arguments.token);
-    let context = Context::load_for(arguments, token.as_ref().ok().map(Credential::token))?;
+    let valid_token = token.as_ref().ok().map(Credential::token);
+    let context = Context::load_for(arguments, valid_token)?;
     context.check_lease(context.settings.ttl.as_ref())?;
     let names = context.names(&arguments.names, arguments.name.encoding())?;
+
     let token = token?;
     if arguments.exact && Parent::holds(token.token()) {
         return Err(Failure::usage(
@@ -25,6 +27,7 @@ pub(super) fn execute(arguments: &Renew) -> Result<u8, Failure> {
              notice the earlier expiry",
         ));
     }
+
     let client = context.store.open()?;
     context::block_on(async {
         let lease = token.lease(&client, &names)?;
@@ -35,36 +38,45 @@ pub(super) fn execute(arguments: &Renew) -> Result<u8, Failure> {
         } else {
             lease.renew(ttl).await
         };
-        let (store, dialect) = (client.store_display(), client.capabilities().dialect);
-        let end = match renewed {
-            Err(error) => Err(context.failure(&error)),
-            Ok(left) if context.settings.json => {
-                let mut lines = String::new();
-                for name in &names {
-                    lines.push_str(&record(&client, name, &lease, left, dialect).await.to_line());
-                }
-                Ok((left, lines))
+
+        let store = client.store_display();
+        let dialect = client.capabilities().dialect;
+        let renewed = renewed.map_err(|error| context.failure(&error));
+        let mut lines = String::new();
+        if context.settings.json
+            && let Ok(left) = renewed
+        {
+            for name in &names {
+                let record = record(&client, name, &lease, left, dialect).await;
+                lines.push_str(&record.to_line());
             }
-            Ok(left) => Ok((left, String::new())),
-        };
-        context::close(client).await;
-        let (left, lines) = end?;
-        let (what, left) = (names::shown(&names), duration::show(left));
-        if context.settings.ttl.is_some() {
-            context.console.detail(|| format!("renewed {what}: {left} left [{store}]"));
-        } else {
-            // The store does not record the original TTL, so a long lease could end unexpectedly.
-            context.console.notice(&format!(
-                "renewed {what}: {left} left [{store}]; without --ttl, renewal uses the default \
-                 of {}, not the original TTL",
-                duration::show(context.ttl())
-            ));
         }
+        context::close(client).await;
+
+        let left = renewed?;
+        report(&context, &names, left, &store);
         if context.settings.json {
             view::print(&lines)?;
         }
         Ok(0)
     })
+}
+
+/// Reports how much time is left after a renewal.
+fn report(context: &Context, names: &Names, left: Duration, store: &str) {
+    let what = names::shown(names);
+    let left = duration::show(left);
+
+    if context.settings.ttl.is_some() {
+        context.console.detail(|| format!("renewed {what}: {left} left [{store}]"));
+    } else {
+        // The store does not record the original TTL, so a long lease could end unexpectedly.
+        context.console.notice(&format!(
+            "renewed {what}: {left} left [{store}]; without --ttl, renewal uses the default \
+             of {}, not the original TTL",
+            duration::show(context.ttl())
+        ));
+    }
 }
 
 /// Builds the record of a renewed lock, with the holder's details if the store still has them.
@@ -77,13 +89,14 @@ async fn record(
 ) -> Record {
     let hash = lease.token_hash();
     let seen = client.inspect(name.clone()).await;
-    let known = match &seen {
-        Ok(Inspection::Held(holder)) => view::find_holder(holder, &hash)
-            .map(|each| Record::held(name, holder, dialect).for_holder(&each)),
-        _ => None,
+
+    let record = if let Ok(Inspection::Held(holder)) = &seen
+        && let Some(entry) = view::find_holder(holder, &hash)
+    {
+        Record::held(name, holder, dialect).for_holder(&entry)
+    } else {
+        // The renewal succeeded even if the inspection did not.
+        Record { token_hash: Some(Some(hash)), ..Record::new(name, dialect) }
     };
-    // The renewal succeeded even if the inspection did not.
-    let unknown = || Record { token_hash: Some(Some(hash)), ..Record::new(name, dialect) };
-    let known = known.unwrap_or_else(unknown);
-    Record { ttl_ms: Some(millis(left)), ..known }
+    Record { ttl_ms: Some(millis(left)), ..record }
 }

@@ -19,6 +19,7 @@ use crate::view::{self, Record};
 pub(super) fn execute(arguments: &Revoke) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let names = context.names(std::slice::from_ref(&arguments.name), arguments.names.encoding())?;
+
     context.with_warm_client(async |client| match arguments.holder {
         Some(number) => {
             one_holder::apply(&context, client, names.first(), number, Action::Revoke).await
@@ -30,6 +31,7 @@ pub(super) fn execute(arguments: &Revoke) -> Result<u8, Failure> {
 async fn revoke(context: &Context, client: &Client, names: &Names) -> Result<u8, Failure> {
     let name = names.first();
     let store = client.store_display();
+
     // Only the flag applies. A `wait` from another source is meant for acquiring.
     let from_flag = |origin: &Origin| matches!(origin, Origin::Flag(Key::Wait));
     let wait = context.settings.wait.as_ref().filter(|wait| from_flag(&wait.origin));
@@ -41,30 +43,27 @@ async fn revoke(context: &Context, client: &Client, names: &Names) -> Result<u8,
         Ok(reply) => reply,
         Err(error) => return Err(refused(context, client, name, &error).await),
     };
+
     match reply {
         Revoked::Requested(holder) => {
             print(context, client, name, Some(&holder))?;
             let who = view::describe_holders(&holder);
-            match wait {
-                None => {
-                    print_text(
-                        context,
-                        &format!("asked {who} to release lock `{name}` [{store}]"),
-                    )?;
-                    Ok(0)
-                }
-                Some(wait) => Err(Failure::new(
-                    Exit::Busy,
-                    format!(
-                        "lock `{name}` in {store} is still held by {who} after {}; the revoke \
-                         request remains active; wait longer with --wait, or inspect it with \
-                         `fencelock show{} {}`",
-                        duration::show(wait.value),
-                        context.store.flags(),
-                        names::shell_words([name])
-                    ),
-                )),
-            }
+            let Some(wait) = wait else {
+                print_text(context, &format!("asked {who} to release lock `{name}` [{store}]"))?;
+                return Ok(0);
+            };
+
+            Err(Failure::new(
+                Exit::Busy,
+                format!(
+                    "lock `{name}` in {store} is still held by {who} after {}; the revoke \
+                     request remains active; wait longer with --wait, or inspect it with \
+                     `fencelock show{} {}`",
+                    duration::show(wait.value),
+                    context.store.flags(),
+                    names::shell_words([name])
+                ),
+            ))
         }
         Revoked::Released => {
             if let Some(holder) = unattended_holders(context, client, name).await? {
@@ -79,6 +78,7 @@ async fn revoke(context: &Context, client: &Client, names: &Names) -> Result<u8,
                     ),
                 ));
             }
+
             print(context, client, name, None)?;
             print_text(context, &format!("lock `{name}` was released [{store}]"))?;
             Ok(0)
@@ -102,18 +102,17 @@ async fn unattended_holders(
     name: &LockName,
 ) -> Result<Option<HolderView>, Failure> {
     let seen = client.inspect(name.clone()).await.map_err(|error| context.failure(&error))?;
-    Ok(match seen {
-        Inspection::Held(holder) if holder.sharing.is_some() && view::any_unattended(&holder) => {
-            Some(holder)
-        }
-        _ => None,
-    })
+    let Inspection::Held(holder) = seen else { return Ok(None) };
+
+    let has_unattended_share = holder.sharing.is_some() && view::any_unattended(&holder);
+    if has_unattended_share { Ok(Some(holder)) } else { Ok(None) }
 }
 
 fn unattended(context: &Context, name: &LockName, holder: &HolderView, store: &str) -> Failure {
-    let ends = holder.remaining.map_or("it never expires".to_owned(), |left| {
-        format!("it expires in {}", duration::show(left))
-    });
+    let ends = match holder.remaining {
+        Some(left) => format!("it expires in {}", duration::show(left)),
+        None => "it never expires".to_owned(),
+    };
     Failure::usage(format!(
         "can't revoke lock `{name}` in {store}: no running process holds it; {ends}; to release \
          it now, run `fencelock release{} {}` with its token or --force",
@@ -159,6 +158,7 @@ fn print(
     if !context.settings.json {
         return Ok(());
     }
+
     let dialect = client.capabilities().dialect;
     let record = match holder {
         Some(holder) => Record::held(name, holder, dialect),

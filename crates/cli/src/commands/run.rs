@@ -31,6 +31,7 @@ fn run(arguments: &Run, progress: &mut Progress) -> Result<u8, Failure> {
     missing_separator::warn(&context.console, &arguments.names, &arguments.command);
     let mode = guard::mode_of(&context.settings, &names)?;
     let floor = arguments.floor.parse(mode)?;
+
     let has_chosen_token = arguments.identity.has_chosen_token();
     if let Some(min_hold) = &context.settings.min_hold
         && !min_hold.value.is_zero()
@@ -42,6 +43,7 @@ fn run(arguments: &Run, progress: &mut Progress) -> Result<u8, Failure> {
             min_hold.origin
         ));
     }
+
     let job = Job {
         names: &names,
         encoding,
@@ -54,7 +56,10 @@ fn run(arguments: &Run, progress: &mut Progress) -> Result<u8, Failure> {
     runner::with_runner(&context, job, CommandCount::One, async |runner, watchdog, signals| {
         let mutex = arguments.identity.apply(runner.client.mutexes(&names))?;
         let began = Instant::now();
-        let end = runner.run(mutex, watchdog, signals).await.and_then(|it| runner.conclude(&it));
+        let end = match runner.run(mutex, watchdog, signals).await {
+            Ok(ended) => runner.conclude(&ended),
+            Err(failure) => Err(failure),
+        };
         *progress = Progress::new(began, runner.grant.get(), &end);
         end
     })

@@ -25,20 +25,24 @@ enum Finding {
 pub(super) fn execute(arguments: &Show) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let names = context.names(&arguments.names, arguments.name.encoding())?;
-    let clients = context
-        .store
-        .dialects()
-        .into_iter()
-        .map(|dialect| Ok((dialect, context.store.open_in(dialect)?)))
-        .collect::<Result<Vec<(Dialect, Client)>, Failure>>()?;
+
+    let mut clients = Vec::new();
+    for dialect in context.store.dialects() {
+        let client = context.store.open_in(dialect)?;
+        clients.push((dialect, client));
+    }
+
     context::block_on(async {
         let mut worst = Finding::Held;
         for name in &names {
-            worst = worst.max(show(&context, &clients, name).await?);
+            let finding = show(&context, &clients, name).await?;
+            worst = worst.max(finding);
         }
+
         for (_, client) in clients {
             context::close(client).await;
         }
+
         Ok(match worst {
             Finding::Held => 0,
             Finding::Free => Exit::Free.code(),
@@ -55,12 +59,14 @@ async fn show(
 ) -> Result<Finding, Failure> {
     let mut finding = None;
     let mut free = None;
+
     for (position, (dialect, client)) in clients.iter().enumerate() {
+        let is_requested = position == 0;
         context.warm_up(client).await?;
         let details = match client.details(name).await {
             Ok(details) => details,
             // The ACL may cover only the native keys, and the user did not request this dialect.
-            Err(error) if position > 0 && error.kind() == ErrorKind::Denied => {
+            Err(error) if !is_requested && error.kind() == ErrorKind::Denied => {
                 let failure = context.failure(&error);
                 let other = dialect.name();
                 context.console.detail(|| format!("skipped the {other} dialect: {failure}"));
@@ -68,26 +74,29 @@ async fn show(
             }
             Err(error) => return Err(context.failure(&error)),
         };
-        let (dialect, has_queue) = (client.capabilities().dialect, client.capabilities().queue);
+
+        let dialect = client.capabilities().dialect;
+        let has_queue = client.capabilities().queue;
         match &details.state {
             Inspection::Held(holder) => {
                 finding = Some(Finding::Held);
                 let store = client.store_display();
-                view::print(&if context.settings.json {
+                let text = if context.settings.json {
                     Record::held(name, holder, dialect).with_details(&details, has_queue).to_line()
                 } else {
                     view::show(name, holder, Some(&details), dialect, &store)
-                })?;
+                };
+                view::print(&text)?;
             }
             Inspection::Foreign(kind) => {
                 // In a dialect that was not requested, this is probably unrelated application data.
-                if position == 0 {
+                if is_requested {
                     finding.get_or_insert(Finding::Foreign);
                 }
-                report_foreign(context, client, name, kind, position == 0);
+                report_foreign(context, client, name, kind, is_requested);
             }
-            Inspection::Free { fencing_token } if position == 0 => {
-                free = Some(if context.settings.json {
+            Inspection::Free { fencing_token } if is_requested => {
+                let text = if context.settings.json {
                     let fencing_token = fencing_token.map(|token| token.as_u64());
                     let record = Record { fencing_token, ..Record::free(name, dialect) };
                     context.warn_of_missing_table();
@@ -96,12 +105,16 @@ async fn show(
                     format!("lock `{name}`: {} [{}]\n", clean(why), client.store_display())
                 } else {
                     view::show_free(name, &details, &client.store_display())
-                });
+                };
+                free = Some(text);
             }
             _ => {}
         }
     }
-    if let (None, Some(text)) = (finding, free) {
+
+    if finding.is_none()
+        && let Some(text) = free
+    {
         view::print(&text)?;
     }
     Ok(finding.unwrap_or(Finding::Free))
@@ -112,10 +125,10 @@ fn report_foreign(
     client: &Client,
     name: &LockName,
     kind: &ForeignKind,
-    asked: bool,
+    is_requested: bool,
 ) {
     let store = client.store_display();
-    if asked {
+    if is_requested {
         let message = format!("lock `{name}` in {store}: its key contains {kind}");
         context.console.error(&format!(
             "{message}; it may belong to another program, so use a different name or --dialect, \

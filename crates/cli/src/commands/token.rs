@@ -14,17 +14,25 @@ use crate::locking::credential::Credential;
 /// Fails if the token is missing or invalid. An invalid variable is a configuration error.
 pub(super) fn read(arguments: &TokenArgs) -> Result<Credential, Failure> {
     match arguments.token.as_deref() {
-        Some("-") => parse(from_input()?.trim(), "--token -"),
+        Some("-") => {
+            let input = from_input()?;
+            parse(input.trim(), "--token -")
+        }
         Some(token) => parse(token, "--token"),
-        None => match env::var_os(VARIABLE) {
-            Some(token) => parse(token.to_str().unwrap_or_default(), VARIABLE)
-                .map_err(|failure| failure.with_code(Exit::Config)),
-            None => Err(Failure::usage(
-                "no token given; set FENCELOCK_TOKEN to the output of `acquire`, or pipe it to \
-                 `--token -`",
-            )),
-        },
+        None => from_environment(),
     }
+}
+
+fn from_environment() -> Result<Credential, Failure> {
+    let Some(token) = env::var_os(VARIABLE) else {
+        return Err(Failure::usage(
+            "no token given; set FENCELOCK_TOKEN to the output of `acquire`, or pipe it to \
+             `--token -`",
+        ));
+    };
+
+    let text = token.to_str().unwrap_or_default();
+    parse(text, VARIABLE).map_err(|failure| failure.with_code(Exit::Config))
 }
 
 fn parse(text: &str, place: &str) -> Result<Credential, Failure> {

@@ -32,16 +32,20 @@ pub(super) fn execute(arguments: &Watch) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let name = names::parse(&arguments.name, arguments.names.encoding())?;
     context.warn_of_store_urls(std::slice::from_ref(&arguments.name));
+
     let interval = duration::parse(&arguments.interval)
         .map_err(|problem| Failure::usage(format!("--interval {problem}")))?;
     if interval < MIN_INTERVAL {
         return Err(Failure::usage(format!("--interval must be at least {MIN_INTERVAL:?}")));
     }
+
     context.with_warm_client(async |client| {
-        // `None` stands for an outage. One at start-up is fatal, because the URL may be wrong.
-        let mut last = Some(client.inspect(&name).await.map_err(|error| context.failure(&error))?);
+        // An outage at start-up is fatal, because the URL may be wrong. A later one is `None`.
+        let first = client.inspect(&name).await.map_err(|error| context.failure(&error))?;
+        let mut last = Some(first);
         context.warn_of_missing_table();
         print(&context, &name, last.as_ref())?;
+
         loop {
             tokio::time::sleep(interval).await;
             let state = match client.inspect(&name).await {
@@ -54,6 +58,7 @@ pub(super) fn execute(arguments: &Watch) -> Result<u8, Failure> {
                 }
                 Err(error) => return Err(context.failure(&error)),
             };
+
             if has_changed(last.as_ref(), state.as_ref()) {
                 print(&context, &name, state.as_ref())?;
             }
@@ -67,6 +72,7 @@ fn has_changed(before: Option<&Inspection>, after: Option<&Inspection>) -> bool 
         let count = holder.sharing.as_ref().map(|sharing| (sharing.holders, sharing.used));
         (holder.token_hash.clone(), holder.number, count, holder.waiting)
     };
+
     match (before, after) {
         (Some(Inspection::Held(old)), Some(Inspection::Held(new))) => summary(old) != summary(new),
         (Some(Inspection::Free { .. }), Some(Inspection::Free { .. })) => false,
@@ -78,20 +84,25 @@ fn print(context: &Context, name: &LockName, state: Option<&Inspection>) -> Resu
     let dialect = context.store.selected_dialect().name();
     let (state, record, detail) = match state {
         Some(Inspection::Held(holder)) => {
-            let token = holder.fencing_token.map(|it| format!(", fencing token {}", it.as_u64()));
-            let (who, token) = (view::describe_holders(holder), token.unwrap_or_default());
+            let token = match holder.fencing_token {
+                Some(token) => format!(", fencing token {}", token.as_u64()),
+                None => String::new(),
+            };
+            let who = view::describe_holders(holder);
             let detail = format!(" by {who}{token}, {} waiting", holder.waiting);
             ("held", Record::held(name, holder, dialect), detail)
         }
         Some(Inspection::Free { fencing_token }) => {
             let fencing_token = fencing_token.map(|token| token.as_u64());
-            ("free", Record { fencing_token, ..Record::free(name, dialect) }, String::new())
+            let record = Record { fencing_token, ..Record::free(name, dialect) };
+            ("free", record, String::new())
         }
         Some(Inspection::Foreign(kind)) => {
             ("foreign", Record::new(name, dialect), format!(": the key contains {kind}"))
         }
         _ => ("unknown", Record::new(name, dialect), ": the store is unavailable".to_owned()),
     };
+
     let at = view::rfc3339(SystemTime::now());
     let line = if context.settings.json {
         let json = serde_json::to_string(&Event { record, state, at }).unwrap_or_default();

@@ -40,6 +40,7 @@ impl Restart {
             || ended.revoked
             || outcome.stopped_by_us.is_some()
             || matches!(ended.released, Released::Expired | Released::Taken);
+
         if is_over {
             Next::End
         } else if outcome.stopped_by_us == Some(StopReason::Unhealthy) {
@@ -55,9 +56,12 @@ impl Restart {
 }
 
 fn is_success(status: Status) -> bool {
-    let by_signal = |signal: &Signal| status == Status::Signal(signal.as_raw());
-    status == Status::Code(0)
-        || [Signal::HUP, Signal::INT, Signal::TERM, Signal::PIPE].iter().any(by_signal)
+    const CLEAN_SIGNALS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::TERM, Signal::PIPE];
+
+    match status {
+        Status::Signal(number) => CLEAN_SIGNALS.iter().any(|signal| signal.as_raw() == number),
+        _ => status == Status::Code(0),
+    }
 }
 
 /// A delay that grows with each consecutive short term.
@@ -70,12 +74,14 @@ impl Backoff {
     /// Returns the delay after a term of this length, including its campaign.
     pub(super) fn after(&mut self, term: Duration) -> Duration {
         self.in_a_row = if term >= LONGEST_PAUSE { 0 } else { self.in_a_row.saturating_add(1) };
+
         let strategy = RetryStrategy::exponential(FIRST_PAUSE, LONGEST_PAUSE);
         let mut pauses = strategy.start();
         let mut pause = FIRST_PAUSE;
         // Ten steps reach the longest delay.
         for _ in 0..self.in_a_row.clamp(1, 10) {
-            pause = pauses.next_delay(fencelock::store::rt::chance()).unwrap_or(LONGEST_PAUSE);
+            let chance = fencelock::store::rt::chance();
+            pause = pauses.next_delay(chance).unwrap_or(LONGEST_PAUSE);
         }
         pause
     }

@@ -30,25 +30,17 @@ pub(super) async fn suspects(context: &Context, max_ttl: Duration) -> BTreeMap<u
     if nodes.len() < 2 {
         return BTreeMap::new();
     }
-    let dialect = context.store.selected_dialect();
-    let pending: Vec<_> = nodes
-        .iter()
-        .map(|node| tokio::spawn(probe(context.store.builder(node, dialect), max_ttl)))
-        .collect();
-    let mut seen = Vec::with_capacity(pending.len());
-    for (node, pending) in nodes.iter().zip(pending) {
-        let probe = pending.await.unwrap_or_default();
-        if probe.locks.is_none() {
-            context
-                .console
-                .detail(|| format!("{}: can't list its locks", context.store.label(node)));
-        }
-        seen.push(probe);
+
+    let probes = probe_all(context, max_ttl).await;
+    let busiest = nodes.iter().zip(&probes).max_by_key(|(_, probe)| probe.locks);
+    let Some((node, probe)) = busiest else { return BTreeMap::new() };
+    let locks = probe.locks.unwrap_or(0);
+    if locks == 0 {
+        return BTreeMap::new();
     }
-    let most = nodes.iter().zip(&seen).max_by_key(|(_, probe)| probe.locks);
-    let Some((node, Probe { locks: Some(locks @ 1..), .. })) = most else { return BTreeMap::new() };
-    let peer = Peer { store: context.store.label(node), locks: *locks };
-    let recorded = seen.iter().filter_map(|probe| probe.max_ttl).max();
+    let peer = Peer { store: context.store.label(node), locks };
+
+    let recorded = probes.iter().filter_map(|probe| probe.max_ttl).max();
     if recorded.unwrap_or(QuorumBuilder::MAX_TTL) < max_ttl {
         context.console.warning(&format!(
             "raising the maximum TTL while locks are held on {}; running clients still assume the \
@@ -56,8 +48,34 @@ pub(super) async fn suspects(context: &Context, max_ttl: Duration) -> BTreeMap<u
             peer.store
         ));
     }
-    let suspects = seen.iter().enumerate().filter(|(_, probe)| probe.is_empty());
+
+    let suspects = probes.iter().enumerate().filter(|(_, probe)| probe.is_empty());
     suspects.map(|(position, _)| (position, peer.clone())).collect()
+}
+
+/// Probes all servers concurrently, and returns the results in the order of the servers.
+async fn probe_all(context: &Context, max_ttl: Duration) -> Vec<Probe> {
+    let nodes = context.store.nodes();
+    let dialect = context.store.selected_dialect();
+
+    let mut tasks = Vec::with_capacity(nodes.len());
+    for node in nodes {
+        let builder = context.store.builder(node, dialect);
+        let task = tokio::spawn(probe(builder, max_ttl));
+        tasks.push(task);
+    }
+
+    let mut probes = Vec::with_capacity(tasks.len());
+    for (node, task) in nodes.iter().zip(tasks) {
+        let probe = task.await.unwrap_or_default();
+        if probe.locks.is_none() {
+            context
+                .console
+                .detail(|| format!("{}: can't list its locks", context.store.label(node)));
+        }
+        probes.push(probe);
+    }
+    probes
 }
 
 /// The result of probing one server.
@@ -89,12 +107,14 @@ async fn probe(builder: ClientBuilder, max_ttl: Duration) -> Probe {
         // Do not wait a second time for an unreachable or unsuitable server.
         return Probe::default();
     }
+
     let Ok(client) = builder.build() else { return Probe { is_blank, max_ttl, locks: None } };
     let listed = client.list(b"").await;
     context::close(client).await;
-    let held = |seen: &Inspection| matches!(seen, Inspection::Held(_));
-    let locks = listed.ok().map(|locks| locks.iter().filter(|(_, seen)| held(seen)).count());
-    Probe { is_blank, max_ttl, locks }
+
+    let Ok(listed) = listed else { return Probe { is_blank, max_ttl, locks: None } };
+    let held = listed.iter().filter(|(_, state)| matches!(state, Inspection::Held(_)));
+    Probe { is_blank, max_ttl, locks: Some(held.count()) }
 }
 
 /// Generous, because a probe that times out lets an empty server pass the check.

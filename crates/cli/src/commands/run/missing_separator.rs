@@ -15,10 +15,6 @@ const PROGRAMS: &str = "aws-vault bundle cargo chroot doas docker doppler env fe
 
 /// Warns if a name other than the first is such a program.
 pub(super) fn warn(console: &Console, names: &[OsString], command: &[OsString]) {
-    let is_program = |name: &OsString| {
-        let file = Path::new(name).file_name().unwrap_or_default();
-        PROGRAMS.split(' ').any(|program| file == program)
-    };
     let Some(at) = (1..names.len()).find(|&at| is_program(&names[at])) else { return };
     let Some(message) = message(names, at, command) else { return };
 
@@ -30,19 +26,29 @@ pub(super) fn warn(console: &Console, names: &[OsString], command: &[OsString]) 
     }
 }
 
+fn is_program(name: &OsString) -> bool {
+    let file = Path::new(name).file_name().unwrap_or_default();
+    PROGRAMS.split(' ').any(|program| file == program)
+}
+
 fn message(names: &[OsString], at: usize, command: &[OsString]) -> Option<String> {
-    let words = |words: &[OsString]| {
-        words.iter().map(|word| quoted(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
-    };
-    let (before, program, rest) =
-        (words(&names[..at]), words(&names[at..=at]), words(&names[at..]));
+    let before = quote_all(&names[..at]);
+    let program = quote_all(&names[at..=at]);
+    let rest = quote_all(&names[at..]);
+
     // The command's arguments may be secret.
-    let local = words(command.get(..1)?);
+    let local = quote_all(command.get(..1)?);
     let tail = if command.len() > 1 { format!("{local} ...") } else { local.clone() };
+
     Some(format!(
         "`run {before} {rest} -- {tail}` takes {} locks and runs `{local}` directly on this \
          machine; to run `{program}`, write `run {before} -- {rest} -- {tail}`; if `{program}` is \
          a lock name, put it first",
         names.len()
     ))
+}
+
+fn quote_all(words: &[OsString]) -> String {
+    let words: Vec<_> = words.iter().map(|word| quoted(&word.to_string_lossy())).collect();
+    words.join(" ")
 }

@@ -47,9 +47,14 @@ impl Progress {
             (None, Err(failure)) if failure.is_skip() => Outcome::Skipped,
             (None, Err(_)) => Outcome::Unavailable,
         };
+        let wait = match grant {
+            Some(grant) => grant.at - began,
+            None => began.elapsed(),
+        };
+
         Self {
             outcome,
-            wait: grant.map_or_else(|| began.elapsed(), |grant| grant.at - began),
+            wait,
             hold: grant.map(|grant| grant.at.elapsed()),
             fencing_token: grant.and_then(|grant| grant.fencing_token),
         }
@@ -87,6 +92,7 @@ impl<'a> Report<'a> {
                 "--report needs a file, not `-`: standard output belongs to the command",
             ));
         }
+
         let report = Self { path, arguments, started_at: SystemTime::now() };
         report.temporary_file().map_err(|error| Failure::usage(report.describe(&error)))?;
         Ok(Some(report))
@@ -94,12 +100,20 @@ impl<'a> Report<'a> {
 
     /// Replaces the file. An error does not change the exit code, which could cause a second run.
     pub(super) fn write(&self, progress: &Progress, end: &Result<u8, Failure>) {
+        let exit_code = match end {
+            Ok(code) => *code,
+            Err(failure) => failure.code(),
+        };
+        let error = match end {
+            Err(failure) if !failure.is_skip() => failure.message(),
+            _ => None,
+        };
+
         let names = self.arguments.names.iter();
-        let error = end.as_ref().err().filter(|it| !it.is_skip()).and_then(Failure::message);
         let line = Line {
             names: names.map(|name| redact(&name.to_string_lossy()).into_owned()).collect(),
             outcome: progress.outcome,
-            exit_code: end.as_ref().map_or_else(Failure::code, |code| *code),
+            exit_code,
             wait_ms: millis(progress.wait),
             hold_ms: progress.hold.map(millis),
             fencing_token: progress.fencing_token,
@@ -108,6 +122,7 @@ impl<'a> Report<'a> {
             finished_at: rfc3339(SystemTime::now()),
             error: error.map(|message| redact(message).into_owned()),
         };
+
         if let Err(error) = self.replace(&line) {
             Console::new(Level::Quiet).error(&self.describe(&error));
         }
@@ -115,7 +130,8 @@ impl<'a> Report<'a> {
 
     fn replace(&self, line: &Line) -> io::Result<()> {
         let file = self.temporary_file()?;
-        writeln!(file.as_file(), "{}", escape_invisible(&serde_json::to_string(line)?))?;
+        let json = serde_json::to_string(line)?;
+        writeln!(file.as_file(), "{}", escape_invisible(&json))?;
         file.as_file().sync_all()?;
         file.persist(self.path)?;
         Ok(())
@@ -126,10 +142,15 @@ impl<'a> Report<'a> {
         // A rename would replace a device such as /dev/null, or a link such as /dev/stdout.
         let is_other = fs::symlink_metadata(self.path).is_ok_and(|found| !found.is_file());
         let is_directory = self.path.as_os_str().as_encoded_bytes().ends_with(b"/");
-        let directory = self.path.parent().filter(|_| !is_other && !is_directory);
-        let directory = directory.ok_or_else(|| io::Error::other("not a regular file"))?;
+        let directory = match self.path.parent() {
+            Some(directory) if !is_other && !is_directory => directory,
+            _ => return Err(io::Error::other("not a regular file")),
+        };
+
         // Unlike `tempfile_in`, this applies the umask and keeps the temporary name out of errors.
-        tempfile::Builder::new().prefix(".fencelock").make_in(directory, |it| File::create_new(it))
+        tempfile::Builder::new()
+            .prefix(".fencelock")
+            .make_in(directory, |path| File::create_new(path))
     }
 
     fn describe(&self, error: &io::Error) -> String {
