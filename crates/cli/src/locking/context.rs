@@ -40,12 +40,14 @@ impl Context {
     pub(crate) fn load_for(flags: &dyn Flags, token: Option<Token>) -> Result<Self, Failure> {
         let mut layer = Layer::default();
         flags.add_to(&mut layer);
-        let (used, is_for_quorum) = (layer.used.clone(), layer.is_for_quorum);
+        let used = layer.used.clone();
+        let is_for_quorum = layer.is_for_quorum;
         let mut settings = Settings::load(layer, token)?;
         if used.contains(&Key::ForwardTo) && settings.forward_to == ForwardTo::Command {
             // Choosing the store may run a slow password command.
             child::defer_reloads();
         }
+
         let console = Arc::new(Console::new(settings.level));
         notices::show_on(&console);
         let store = Store::choose(&settings, &console)?;
@@ -53,6 +55,7 @@ impl Context {
             // The default ttl must not exceed the maximum.
             settings.ttl = settings.max_ttl.clone().filter(|max| max.value < TTL_DEFAULT);
         }
+
         console.detail(|| store.describe_source());
         if store.lacks_password() {
             console.warning("ignoring the URL's user name, which has no password");
@@ -60,14 +63,15 @@ impl Context {
         if let Some(origin) = store.password_override() {
             console.warning(&format!("{origin} replaces the password in the store URL"));
         }
+
         let never_waits = used.contains(&Key::NoWait)
             && settings.wait.as_ref().is_some_and(|wait| wait.value.is_zero());
+        // Only the commands that acquire have `--claim`.
+        let acquires = used.contains(&Key::Claim);
+        let uses_connect_timeout = acquires || store.is_remote() || store.is_quorum();
         let why_ignored = |key| match key {
             _ if !used.contains(&key) => Some("this command does not use it"),
-            // Only the commands that acquire have `--claim`.
-            Key::ConnectTimeout
-                if !used.contains(&Key::Claim) && !store.is_remote() && !store.is_quorum() =>
-            {
+            Key::ConnectTimeout if !uses_connect_timeout => {
                 Some("this command uses it only for a server")
             }
             Key::Claim if never_waits => Some("this call does not wait"),
@@ -77,6 +81,7 @@ impl Context {
         for line in &settings.sources {
             console.detail(|| mark_ignored(line, why_ignored));
         }
+
         Ok(Self { settings, console, store })
     }
 
@@ -88,6 +93,7 @@ impl Context {
     ) -> Result<Names, Failure> {
         let names = names::parse_all(arguments, encoding)?;
         self.warn_of_store_urls(arguments);
+
         for name in arguments.iter().filter_map(|name| name.to_str()) {
             if let Some(problem) = stray::describe(name) {
                 let intended = stray::trim(name);
@@ -111,7 +117,9 @@ impl Context {
 
     /// Warns if a lock only seemed free, because the store has no table of locks.
     pub(crate) fn warn_of_missing_table(&self) {
-        notices::missing_table().inspect(|why| self.console.warning(why));
+        if let Some(why) = notices::missing_table() {
+            self.console.warning(why);
+        }
     }
 
     /// Gives a silent store the connect timeout. Fails only if the password is wrong.
@@ -152,18 +160,20 @@ impl Context {
             Some(_) => self.with_init_command(error, error.summary()),
             None => Failure::of_library(error),
         };
-        if let (Some(kept), Some(Sourced { value: LockMode::Permits { permits, limit }, origin })) =
-            (error.stored_limit(), &self.settings.mode)
+
+        if let Some(kept) = error.stored_limit()
+            && let Some(mode) = &self.settings.mode
+            && let LockMode::Permits { permits, limit } = mode.value
         {
-            let message = match *permits > kept {
-                true => format!(
-                    "{} has a limit of {kept}, so {permits} permits cannot be granted",
-                    subject(error)
-                ),
-                false => self.limit_differs(error, *limit, origin, kept),
+            let message = if permits > kept {
+                let what = subject(error);
+                format!("{what} has a limit of {kept}, so {permits} permits cannot be granted")
+            } else {
+                self.limit_differs(error, limit, &mode.origin, kept)
             };
-            return failure.with_message(message).with_code(origin.exit());
+            return failure.with_message(message).with_code(mode.origin.exit());
         }
+
         if error.kind() == ErrorKind::Denied && self.settings.password_withheld {
             let message = format!(
                 "{failure}; the enclosing fencelock removed the password from FENCELOCK_STORE; \
@@ -171,7 +181,7 @@ impl Context {
             );
             return failure.with_message(message);
         }
-        if let (ErrorKind::Denied, true) = (error.kind(), self.store.lacks_password()) {
+        if error.kind() == ErrorKind::Denied && self.store.lacks_password() {
             let message = format!(
                 "{failure}; the URL has a user name but no password; use USER:PASSWORD@HOST, \
                  :PASSWORD@HOST or --store-password-file"
@@ -181,6 +191,7 @@ impl Context {
         if error.kind() == ErrorKind::CrossSlot {
             return failure.with_message(cross_slot(error));
         }
+
         let from_flag = self.store.is_from_flag()
             || self.settings.meta.iter().any(|pair| pair.origin.exit() == Exit::Usage);
         if error.kind() == ErrorKind::Config && !from_flag {
@@ -226,16 +237,16 @@ impl Context {
 
     /// Fails if the store is a quorum and the duration exceeds its maximum TTL.
     pub(crate) fn check_lease(&self, duration: Option<&Sourced<Duration>>) -> Result<(), Failure> {
+        let Some(Sourced { value, origin }) = duration else { return Ok(()) };
+
         let most = self.max_ttl();
-        match duration {
-            Some(Sourced { value, origin }) if self.store.is_quorum() && *value > most => {
-                Err(origin.fail(&format!(
-                    "must be at most {most:?} on a quorum, not {value:?}: a restarted server is \
-                     kept from voting only for that long; see --max-ttl"
-                )))
-            }
-            _ => Ok(()),
+        if self.store.is_quorum() && *value > most {
+            return Err(origin.fail(&format!(
+                "must be at most {most:?} on a quorum, not {value:?}: a restarted server is \
+                 kept from voting only for that long; see --max-ttl"
+            )));
         }
+        Ok(())
     }
 
     /// Returns the maximum ttl on a quorum.

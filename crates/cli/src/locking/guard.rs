@@ -87,6 +87,7 @@ impl AnyGuard {
             since: Some(rfc3339(SystemTime::now())),
         };
         let validity_ms = Some(millis(self.validity_left()));
+
         let record = |name| Record {
             token_hash: Some(Some(self.token_hash())),
             fencing_token: self.fencing_token(),

@@ -38,11 +38,13 @@ impl Outage {
         let began = *self.began.get_or_insert(now);
         self.current.take_if(|(known, _)| *known != cause);
         let (_, since) = *self.current.get_or_insert((cause, now));
+
         // Alternating causes must not postpone the first report.
         let since = if self.is_reported() { since } else { began };
         if self.reported == Some(cause) || now.duration_since(since) < REPORT_AFTER {
             return false;
         }
+
         self.reported = Some(cause);
         true
     }

@@ -53,6 +53,7 @@ impl Store {
         if is_default && let Some(warning) = default::check_path()? {
             console.warning(&warning);
         }
+
         let (urls, origin) = match &settings.stores {
             Some(Sourced { value, origin }) => (value.clone(), Some(origin.clone())),
             None => (vec![default::url(settings.distributed.is_some())?], None),
@@ -70,44 +71,59 @@ impl Store {
             password_override: None,
             config: settings.config.clone(),
         };
-        if let Some(distributed) = settings.distributed.as_ref().filter(|_| !store.is_remote()) {
+
+        if let Some(distributed) = &settings.distributed
+            && !store.is_remote()
+        {
             return Err(store.refuse_local(&distributed.origin));
         }
-        if let Some(dialect) = &settings.dialect {
-            if dialect.value != Dialect::NATIVE && !store.is_redis() {
-                let what = format!("`{}` requires a Redis store", dialect.value.name());
-                return Err(dialect.origin.fail(&what));
-            }
-            store.dialect = Some(dialect.clone());
-        }
-        if let Some(prefix) = &settings.key_prefix {
-            if store.nodes.iter().any(Node::is_postgres) {
-                let what = "requires a Redis store; on PostgreSQL, add ?schema=NAME to the URL";
-                return Err(prefix.origin.fail(what));
-            }
-            if !store.is_redis() {
-                return Err(prefix.origin.fail("requires a Redis store"));
-            }
-            if let Some(why) = store.selected_dialect().refuses_prefix(&prefix.value) {
-                return Err(prefix.origin.fail(&why));
-            }
-            store.key_prefix = Some(prefix.clone());
-        }
+
+        store.choose_key_format(settings)?;
         store.read_passwords(settings)?;
         store.forget_lone_users();
         Ok(store)
     }
 
+    /// Adopts the configured dialect and key prefix. Fails if this store cannot use them.
+    fn choose_key_format(&mut self, settings: &Settings) -> Result<(), Failure> {
+        if let Some(dialect) = &settings.dialect {
+            if dialect.value != Dialect::NATIVE && !self.is_redis() {
+                let what = format!("`{}` requires a Redis store", dialect.value.name());
+                return Err(dialect.origin.fail(&what));
+            }
+            self.dialect = Some(dialect.clone());
+        }
+
+        if let Some(prefix) = &settings.key_prefix {
+            if self.nodes.iter().any(Node::is_postgres) {
+                let what = "requires a Redis store; on PostgreSQL, add ?schema=NAME to the URL";
+                return Err(prefix.origin.fail(what));
+            }
+            if !self.is_redis() {
+                return Err(prefix.origin.fail("requires a Redis store"));
+            }
+            if let Some(why) = self.selected_dialect().refuses_prefix(&prefix.value) {
+                return Err(prefix.origin.fail(&why));
+            }
+            self.key_prefix = Some(prefix.clone());
+        }
+        Ok(())
+    }
+
     /// Removes Redis user names that have no password. They are never sent to a server, and may be
     /// a password missing its colon, which messages would print.
     fn forget_lone_users(&mut self) {
-        for node in self.nodes.iter_mut().filter(|node| node.is_redis() && node.password.is_none())
-        {
-            if let Some(url) = without_lone_user(&node.url) {
-                // The server assumes the default user, so that name is not lost.
-                self.lacks_password |= !node.url.contains("://default@");
-                node.url = url;
+        for node in &mut self.nodes {
+            if !node.is_redis() || node.password.is_some() {
+                continue;
             }
+            let Some(url) = without_lone_user(&node.url) else { continue };
+
+            // The server assumes the default user, so that name is not lost.
+            if !node.url.contains("://default@") {
+                self.lacks_password = true;
+            }
+            node.url = url;
         }
     }
 
@@ -138,27 +154,26 @@ impl Store {
     }
 
     fn build(&self, dialect: Dialect, prefix: Option<&str>) -> Result<Client, fencelock::Error> {
-        match &self.nodes[..] {
-            [only] => self.builder_with(only, dialect, prefix).build(),
-            nodes => {
-                let mut builder = Client::quorum_builder(nodes.iter().map(|node| &node.url))
-                    .credentials(|index| nodes[index].password.clone());
-                if let Some(timeout) = self.connect_timeout {
-                    builder = builder.connect_timeout(timeout);
-                }
-                if let Some(max_ttl) = &self.max_ttl {
-                    builder = builder.max_ttl(max_ttl.value).verify_max_ttl();
-                }
-                if !self.is_redis() {
-                    return builder.build();
-                }
-                let builder = builder.dialect(dialect.name());
-                match prefix {
-                    Some(prefix) => builder.key_prefix(prefix).build(),
-                    None => builder.build(),
-                }
+        if let [only] = &self.nodes[..] {
+            return self.builder_with(only, dialect, prefix).build();
+        }
+
+        let urls = self.nodes.iter().map(|node| &node.url);
+        let mut builder =
+            Client::quorum_builder(urls).credentials(|index| self.nodes[index].password.clone());
+        if let Some(timeout) = self.connect_timeout {
+            builder = builder.connect_timeout(timeout);
+        }
+        if let Some(max_ttl) = &self.max_ttl {
+            builder = builder.max_ttl(max_ttl.value).verify_max_ttl();
+        }
+        if self.is_redis() {
+            builder = builder.dialect(dialect.name());
+            if let Some(prefix) = prefix {
+                builder = builder.key_prefix(prefix);
             }
         }
+        builder.build()
     }
 
     /// Converts an error from building the client, and blames the key prefix if it is the cause.
@@ -195,8 +210,10 @@ impl Store {
 
     /// Returns the configured key prefix, which applies only to the selected dialect.
     fn prefix_in(&self, dialect: Dialect) -> Option<&str> {
-        let is_selected = self.selected_dialect() == dialect;
-        self.key_prefix.as_ref().filter(|_| is_selected).map(|prefix| &*prefix.value)
+        if dialect != self.selected_dialect() {
+            return None;
+        }
+        self.key_prefix.as_ref().map(|prefix| prefix.value.as_str())
     }
 
     /// Returns a node's name for messages: its URL without the password, or a placeholder if the
@@ -210,7 +227,10 @@ impl Store {
     /// Describes the store and where it was selected, for `--verbose`.
     pub(crate) fn describe_source(&self) -> String {
         let labels: Vec<String> = self.nodes.iter().map(|node| self.label(node)).collect();
-        let source = self.origin.as_ref().map_or("default".into(), |it| format!("from {it}"));
+        let source = match &self.origin {
+            Some(origin) => format!("from {origin}"),
+            None => "default".to_owned(),
+        };
         format!("setting store = {} ({source})", labels.join(" "))
     }
 
@@ -295,24 +315,27 @@ impl Store {
     }
 
     fn read_passwords(&mut self, settings: &Settings) -> Result<(), Failure> {
-        let (source, origin) =
-            match (&settings.store_password_file, &settings.store_password_command) {
-                (Some(file), _) => (password::Source::File(file.value.clone()), &file.origin),
-                (_, Some(run)) => (password::Source::Command(run.value.clone()), &run.origin),
-                (None, None) => return Ok(()),
-            };
+        let (source, origin) = if let Some(file) = &settings.store_password_file {
+            (password::Source::File(file.value.clone()), &file.origin)
+        } else if let Some(command) = &settings.store_password_command {
+            (password::Source::Command(command.value.clone()), &command.origin)
+        } else {
+            return Ok(());
+        };
+
         if !self.nodes.iter().any(Node::is_remote) {
+            if matches!(origin, Origin::Flag(_)) {
+                return Err(origin.fail("requires a Redis or PostgreSQL store"));
+            }
             // A general setting in the environment or a file is harmless here.
-            return match origin {
-                origin @ Origin::Flag(_) => {
-                    Err(origin.fail("requires a Redis or PostgreSQL store"))
-                }
-                _ => Ok(()),
-            };
+            return Ok(());
         }
+
         password::assign(&mut self.nodes, &source, origin)?;
         let has_both = |node: &Node| node.password.is_some() && password::has_password(&node.url);
-        self.password_override = self.nodes.iter().any(has_both).then(|| origin.clone());
+        if self.nodes.iter().any(has_both) {
+            self.password_override = Some(origin.clone());
+        }
         self.password_file.clone_from(&settings.store_password_file);
         Ok(())
     }
@@ -340,8 +363,12 @@ impl Node {
     fn exported_url(&self) -> String {
         let url = self.shown();
         // A relative path would select another store if the command changes directory.
-        let path = sqlite_path(&url).and_then(|path| std::path::absolute(path).ok());
-        path.map_or(url, |path| format!("{SQLITE}{}", path.display()))
+        if let Some(path) = sqlite_path(&url)
+            && let Ok(absolute) = std::path::absolute(path)
+        {
+            return format!("{SQLITE}{}", absolute.display());
+        }
+        url
     }
 }
 

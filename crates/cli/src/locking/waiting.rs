@@ -4,7 +4,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use fencelock::{
-    ErrorKind, FencingToken, Wait, admin::BusyView, config::RetryStrategy, sync::Names,
+    ErrorKind, FencingToken, Wait,
+    admin::{BusyView, HolderView},
+    config::RetryStrategy,
+    sync::Names,
 };
 use unicode_width::UnicodeWidthStr as _;
 
@@ -52,17 +55,21 @@ pub(crate) async fn acquire<T>(
     let began = Instant::now();
     // A new wait could take the lock from a newer process that uses the same chosen token.
     let mut resumes_left = if request.has_chosen_token { 0 } else { MAX_RESUMES };
-    let has_time = || context.settings.wait.as_ref().is_none_or(|it| began.elapsed() < it.value);
+    let limit = context.settings.wait.as_ref().map(|wait| wait.value);
+
     loop {
-        let failure = match accept(wait_once(context, request, began, signals).await?).await {
+        let guard = wait_once(context, request, began, signals).await?;
+        let failure = match accept(guard).await {
             Err(failure) if failure.may_be_transient() => failure,
             result => return result,
         };
+
         let cause = failure.message().unwrap_or_default();
-        if resumes_left == 0 || !has_time() {
+        if resumes_left == 0 || limit.is_some_and(|limit| began.elapsed() >= limit) {
             let message = format!("cannot confirm the grant, so it was not used: {cause}");
             return Err(failure.with_message(message));
         }
+
         resumes_left -= 1;
         context.console.notice(&format!("cannot confirm the grant, waiting again: {cause}"));
     }
@@ -75,8 +82,8 @@ async fn wait_once(
     began: Instant,
     signals: &Signals,
 ) -> Result<AnyGuard, Failure> {
-    let (mut mutex, names, mode) = (request.mutex.clone(), request.names, request.mode);
-    let client = mutex.client().clone();
+    let names = request.names;
+    let client = request.mutex.client().clone();
     let store = &client.store_display();
     if context.store.is_memory() {
         context.console.notice(&format!(
@@ -84,12 +91,13 @@ async fn wait_once(
             names::shown(names)
         ));
     }
-    let never = context.settings.wait.as_ref().is_some_and(|wait| wait.value.is_zero());
+
+    let is_single_attempt = context.settings.wait.as_ref().is_some_and(|wait| wait.value.is_zero());
     let waiting = Arc::new(Waiting {
         console: Arc::clone(&context.console),
         what: names::shown(names),
         has_several_names: names.len() > 1,
-        is_single_attempt: never,
+        is_single_attempt,
         store: store.to_owned(),
         began,
         status: Mutex::default(),
@@ -97,6 +105,41 @@ async fn wait_once(
         logged: Mutex::default(),
         outage: Mutex::default(),
     });
+    let mutex = configured_mutex(context, request, began);
+    let mutex = waiting.attach_to(mutex);
+
+    let mut is_over = context.settings.wait.is_some();
+    let take = async {
+        // A wait, or an explicit connect timeout, has its own retries.
+        if is_single_attempt && context.settings.connect_timeout.is_none() {
+            client.try_warm_up().await?;
+        }
+        guard::take(mutex, request.mode).await
+    };
+    let end = tokio::select! {
+        biased;
+        signal = signals.interrupted() => {
+            is_over = true;
+            Err(interrupted(&context.console, names, signal))
+        }
+        answer = take => answer.map_err(|error| refused(context, request, &waiting, &error)),
+        () = waiting.refresh(request.is_standby) => unreachable!("the refreshing of a line has no end"),
+    };
+
+    context.console.clear_transient();
+    if end.is_ok() {
+        waiting.answered();
+    } else if is_over {
+        // An unresponsive store must not extend the wait by much.
+        let limit = if context.store.is_quorum() { ROLL_BACK_WITHIN } else { Duration::ZERO };
+        context::close_within(client, limit).await;
+    }
+    end
+}
+
+/// Returns the request's mutex with the settings applied. The wait limit counts from `began`.
+fn configured_mutex(context: &Context, request: &Request<'_>, began: Instant) -> fencelock::Mutex {
+    let mut mutex = request.mutex.clone();
     for pair in &context.settings.meta {
         let (key, value) = &pair.value;
         mutex = mutex.metadata(key, value);
@@ -110,7 +153,8 @@ async fn wait_once(
     if let Some(claim) = context.settings.claim {
         mutex = mutex.claim(claim);
     }
-    let mutex = match &context.settings.wait {
+
+    match &context.settings.wait {
         None => mutex,
         Some(wait) if wait.value.is_zero() => match context.settings.connect_timeout {
             // Retry store errors, but not a busy lock.
@@ -118,34 +162,7 @@ async fn wait_once(
             None => mutex.wait(Wait::Never),
         },
         Some(wait) => mutex.wait(Wait::For(wait.value.saturating_sub(began.elapsed()))),
-    };
-    let mutex = waiting.attach_to(mutex);
-    let mut is_over = context.settings.wait.is_some();
-    let take = async {
-        // A wait, or an explicit connect timeout, has its own retries.
-        if never && context.settings.connect_timeout.is_none() {
-            client.try_warm_up().await?;
-        }
-        guard::take(mutex, mode).await
-    };
-    let end = tokio::select! {
-        biased;
-        signal = signals.interrupted() => {
-            is_over = true;
-            Err(interrupted(&context.console, names, signal))
-        }
-        answer = take => answer.map_err(|error| refused(context, request, &waiting, &error)),
-        () = waiting.refresh(request.is_standby) => unreachable!("the refreshing of a line has no end"),
-    };
-    context.console.clear_transient();
-    if end.is_ok() {
-        waiting.answered();
-    } else if is_over {
-        // An unresponsive store must not extend the wait by much.
-        let limit = if context.store.is_quorum() { ROLL_BACK_WITHIN } else { Duration::ZERO };
-        context::close_within(client, limit).await;
     }
-    end
 }
 
 /// Reports a wait that a signal interrupted, and returns its failure.
@@ -158,9 +175,10 @@ pub(crate) fn interrupted(
         Ok(signal) => signal.as_raw(),
         Err(error) => return Failure::internal(format!("can't read signals: {error}")),
     };
+
     console.clear_transient();
-    console
-        .notice(&format!("stopped by signal {signal} while waiting for {}", names::shown(names)));
+    let what = names::shown(names);
+    console.notice(&format!("stopped by signal {signal} while waiting for {what}"));
     Failure::silent(u8::try_from(128 + signal).unwrap_or(u8::MAX))
 }
 
@@ -170,52 +188,76 @@ fn refused(
     waiting: &Waiting,
     error: &fencelock::Error,
 ) -> Failure {
-    let (names, store) = (request.names, &waiting.store);
-    if let (ErrorKind::FenceAhead, Some(floor)) = (error.kind(), request.floor) {
+    if error.kind() == ErrorKind::FenceAhead
+        && let Some(floor) = request.floor
+    {
+        let store = &waiting.store;
         let message = format!(
             "{} in {store}: --floor {floor} is over 10s ahead of the store's clock, read as \
              microseconds since 1970; check the value and the clock",
-            names::shown(names)
+            names::shown(request.names)
         );
         return Failure::new(Exit::Usage, message);
     }
-    let failure = match error.holder() {
-        Some(holder) if error.is_wait_expired() => {
-            let would_deadlock = nesting::would_deadlock(error);
-            let waited = match &context.settings.wait {
-                Some(wait) if !wait.value.is_zero() && !would_deadlock => {
-                    format!(" after waiting {}", duration::show(wait.value))
-                }
-                _ => String::new(),
-            };
-            let which = waiting.which.lock().map(|it| it.clone()).unwrap_or_default();
-            let one_of = if names.len() == 1 { "" } else { "one of " };
-            let remedy = match would_deadlock {
-                true => "waiting would deadlock; ",
-                // With --min-hold, a second host that waited would repeat the job.
-                false if context.settings.min_hold.is_some() => "",
-                false => "wait longer with --wait, or ",
-            };
-            context.acquire_failure(error).with_message(format!(
-                "{one_of}{} is busy{waited}: {which}held by {}{} in {store}; {remedy}inspect it \
-                 with `fencelock show{} {}`",
-                names::shown(names),
-                view::describe_holders(holder),
-                since(holder.since),
-                context.store.flags(),
-                names::shell_words(names),
-            ))
-        }
-        _ if waiting.has_seen_holder() => context.acquire_failure(error).after_seeing_holder(),
-        _ => context.acquire_failure(error),
+
+    let mut failure = context.acquire_failure(error);
+    if let Some(holder) = error.holder()
+        && error.is_wait_expired()
+    {
+        let message = busy_message(context, request.names, waiting, error, holder);
+        failure = failure.with_message(message);
+    } else if waiting.has_seen_holder() {
+        failure = failure.after_seeing_holder();
+    }
+
+    let conflict_code = match context.settings.foreign_exit_code {
+        Some(code) if error.kind() == ErrorKind::ForeignValue => Some(code),
+        _ => context.settings.conflict_exit_code,
     };
-    let foreign =
-        context.settings.foreign_exit_code.filter(|_| error.kind() == ErrorKind::ForeignValue);
-    let failure = failure.with_conflict_code(foreign.or(context.settings.conflict_exit_code));
+    failure = failure.with_conflict_code(conflict_code);
+
     if error.is_wait_expired() && !nesting::would_deadlock(error) {
         return failure.into_skip(!context.console.wants_notices());
     }
     failure
+}
+
+/// Describes a wait that ended while `holder` had the lock, and what the user can do.
+fn busy_message(
+    context: &Context,
+    names: &Names,
+    waiting: &Waiting,
+    error: &fencelock::Error,
+    holder: &HolderView,
+) -> String {
+    let would_deadlock = nesting::would_deadlock(error);
+    let waited = match &context.settings.wait {
+        Some(wait) if !wait.value.is_zero() && !would_deadlock => {
+            format!(" after waiting {}", duration::show(wait.value))
+        }
+        _ => String::new(),
+    };
+    let remedy = if would_deadlock {
+        "waiting would deadlock; "
+    } else if context.settings.min_hold.is_some() {
+        // With --min-hold, a second host that waited would repeat the job.
+        ""
+    } else {
+        "wait longer with --wait, or "
+    };
+
+    let which = waiting.which.lock().map(|which| which.clone()).unwrap_or_default();
+    let one_of = if names.len() == 1 { "" } else { "one of " };
+    let store = &waiting.store;
+    format!(
+        "{one_of}{} is busy{waited}: {which}held by {}{} in {store}; {remedy}inspect it \
+         with `fencelock show{} {}`",
+        names::shown(names),
+        view::describe_holders(holder),
+        since(holder.since),
+        context.store.flags(),
+        names::shell_words(names),
+    )
 }
 
 fn since(since: Option<SystemTime>) -> String {
@@ -243,14 +285,16 @@ struct Waiting {
 impl Waiting {
     /// Registers the callbacks that update this display.
     fn attach_to(self: &Arc<Self>, mutex: fencelock::Mutex) -> fencelock::Mutex {
-        let (holder, store) = (Arc::clone(self), Arc::clone(self));
-        let mutex = mutex.on_busy(move |busy| holder.busy(busy));
+        let waiting = Arc::clone(self);
+        let mutex = mutex.on_busy(move |busy| waiting.busy(busy));
         if self.is_single_attempt {
             return mutex;
         }
+
+        let waiting = Arc::clone(self);
         mutex.on_store_error(move |error| match error {
-            Some(error) => store.failed(error),
-            None => store.answered(),
+            Some(error) => waiting.failed(error),
+            None => waiting.answered(),
         })
     }
 
@@ -264,32 +308,42 @@ impl Waiting {
         if self.is_single_attempt {
             return;
         }
-        let holder = view::describe_holders(&busy.holder);
-        let place = busy.position.map_or(String::new(), |position| {
-            format!(", position {} of {}", position.place, position.waiting)
-        });
-        let rank =
-            busy.position.map_or(String::new(), |it| format!(" ({}/{})", it.place, it.waiting));
-        let (what, store) = (&self.what, &self.store);
-        let short = format!("waiting for {what}{place}: {which}held by {holder}");
-        let line = format!("{short}{} [{store}]", since(busy.holder.since));
+
+        let lines = self.status_lines(busy, &which);
+        let longest = lines[0].clone();
         let Ok(mut status) = self.status.lock() else { return };
-        let first = status.is_empty();
-        *status = vec![
-            line.clone(),
-            short,
-            match self.has_several_names {
-                true => format!("waiting for `{}`{rank}: {holder}", busy.name),
-                false => format!("waiting for {what}{rank}: {holder}"),
-            },
-            format!("waiting{rank} for {holder}"),
-        ];
+        let is_first = status.is_empty();
+        *status = lines;
         drop(status);
+
         if self.console.is_terminal() {
             self.show();
-        } else if first {
-            self.log("", line);
+        } else if is_first {
+            self.log("", longest);
         }
+    }
+
+    /// Returns the status lines about a holder, from longest to shortest.
+    fn status_lines(&self, busy: &BusyView, which: &str) -> Vec<String> {
+        let Self { what, store, .. } = self;
+        let holder = view::describe_holders(&busy.holder);
+        let busy_name =
+            if self.has_several_names { format!("`{}`", busy.name) } else { what.clone() };
+
+        let mut place = String::new();
+        let mut rank = String::new();
+        if let Some(position) = busy.position {
+            place = format!(", position {} of {}", position.place, position.waiting);
+            rank = format!(" ({}/{})", position.place, position.waiting);
+        }
+
+        let short = format!("waiting for {what}{place}: {which}held by {holder}");
+        vec![
+            format!("{short}{} [{store}]", since(busy.holder.since)),
+            short,
+            format!("waiting for {busy_name}{rank}: {holder}"),
+            format!("waiting{rank} for {holder}"),
+        ]
     }
 
     fn has_seen_holder(&self) -> bool {
@@ -306,13 +360,18 @@ impl Waiting {
     /// Reports a store error once it has persisted.
     fn failed(&self, error: &fencelock::Error) {
         let Ok(mut outage) = self.outage.lock() else { return };
-        if outage.failed(error.into(), Instant::now()) {
+        let should_report = outage.failed(error.into(), Instant::now());
+        if should_report {
             self.console.notice(&format!("still waiting: {}", Failure::of_library(error)));
         }
     }
 
     fn answered(&self) {
-        if self.outage.lock().is_ok_and(|mut outage| outage.ended()) {
+        let Ok(mut outage) = self.outage.lock() else { return };
+        let was_reported = outage.ended();
+        drop(outage);
+
+        if was_reported {
             self.console.notice(&format!("{}: {} is available again", self.what, self.store));
         }
     }
@@ -322,8 +381,10 @@ impl Waiting {
         let waited = duration::show(self.began.elapsed());
         let prefix = format!("fencelock: [{waited}] ");
         let room = self.console.columns().saturating_sub(prefix.len());
+
         let Ok(status) = self.status.lock() else { return };
-        if let Some(line) = status.iter().find(|line| line.width() <= room).or(status.last()) {
+        let fitting = status.iter().find(|line| line.width() <= room);
+        if let Some(line) = fitting.or(status.last()) {
             self.console.transient(&format!("{prefix}{line}"));
         }
     }
@@ -341,9 +402,15 @@ impl Waiting {
                 self.show();
                 continue;
             }
+
             let line = self.status.lock().ok().and_then(|status| status.first().cloned());
-            let (Some(line), waited) = (line, self.began.elapsed()) else { continue };
-            if waited >= due && (!is_standby || self.logged.lock().is_ok_and(|it| *it != line)) {
+            let waited = self.began.elapsed();
+            let Some(line) = line else { continue };
+            if waited < due {
+                continue;
+            }
+
+            if !is_standby || self.logged.lock().is_ok_and(|logged| *logged != line) {
                 self.log(&format!("[{}] ", duration::show(waited)), line);
                 due = waited + REPEAT_EVERY;
             }

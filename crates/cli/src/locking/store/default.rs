@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::SQLITE;
 use crate::base::exit::Exit;
@@ -10,26 +10,27 @@ use crate::base::failure::Failure;
 use crate::settings::UserPath;
 
 pub(super) fn url(distributed: bool) -> Result<String, Failure> {
-    match default_path() {
-        Some(path) => match path.to_str() {
-            Some(path) => Ok(format!("{SQLITE}{path}")),
-            None => Err(Failure::new(
-                Exit::Config,
-                format!(
-                    "the default store's path {} is not valid UTF-8; set XDG_STATE_HOME or \
-                     FENCELOCK_STORE, or pass --store",
-                    path.display()
-                ),
-            )),
-        },
-        // The caller rejects this with a more useful message.
-        None if distributed => Ok(SQLITE.to_owned()),
-        None => Err(Failure::new(
+    let Some(path) = default_path() else {
+        if distributed {
+            // The caller rejects this with a more useful message.
+            return Ok(SQLITE.to_owned());
+        }
+        return Err(Failure::new(
             Exit::Config,
             "can't locate the default store: neither XDG_STATE_HOME nor HOME is an absolute path; \
              set one of them or FENCELOCK_STORE, or pass --store",
-        )),
-    }
+        ));
+    };
+
+    let Some(text) = path.to_str() else {
+        let message = format!(
+            "the default store's path {} is not valid UTF-8; set XDG_STATE_HOME or \
+             FENCELOCK_STORE, or pass --store",
+            path.display()
+        );
+        return Err(Failure::new(Exit::Config, message));
+    };
+    Ok(format!("{SQLITE}{text}"))
 }
 
 /// Refuses to create a default store that stray characters in a variable have moved. If it exists,
@@ -39,13 +40,17 @@ pub(super) fn check_path() -> Result<Option<String>, Failure> {
     let UserPath { path, mistake: Some(mistake) } = UserPath::state(DEFAULT_FILE) else {
         return Ok(None);
     };
-    let (cause, intended) = (mistake.cause, mistake.intended.display());
+
+    let cause = mistake.cause;
+    let intended = mistake.intended.display();
     let message = format!(
         "{cause}, so the default store is not {intended}; correct the variable or pass --store"
     );
-    match mistake.is_relative || path.is_some_and(|path| path.exists()) {
-        true => Ok(Some(message)),
-        false => Err(Failure::new(Exit::Config, message)),
+
+    if mistake.is_relative || path.is_some_and(|path| path.exists()) {
+        Ok(Some(message))
+    } else {
+        Err(Failure::new(Exit::Config, message))
     }
 }
 
@@ -57,17 +62,15 @@ const DEFAULT_FILE: &str = "locks.db";
 
 /// Creates the default store's directory, accessible only to its owner.
 pub(super) fn make_folder() -> Result<(), Failure> {
-    let Some(folder) = default_path().as_deref().and_then(Path::parent).map(Path::to_owned) else {
-        return Ok(());
-    };
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(|error| {
-        Failure::new(
-            Exit::Unavailable,
-            format!(
-                "can't create directory {} for the default store: {error}; set XDG_STATE_HOME \
-                     or pass --store",
-                folder.display()
-            ),
-        )
+    let Some(path) = default_path() else { return Ok(()) };
+    let Some(folder) = path.parent() else { return Ok(()) };
+
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| {
+        let message = format!(
+            "can't create directory {} for the default store: {error}; set XDG_STATE_HOME \
+             or pass --store",
+            folder.display()
+        );
+        Failure::new(Exit::Unavailable, message)
     })
 }

@@ -20,19 +20,26 @@ impl Store {
         if dialect == self.selected_dialect() {
             return format!("{address}{}", self.format_flags());
         }
-        // The configured prefix belongs to the selected dialect.
-        let prefix = self.key_prefix.as_ref().map(|_| flag("--key-prefix", ""));
-        format!("{address}{}{}", flag("--dialect", dialect.name()), prefix.unwrap_or_default())
+
+        let mut flags = address + &flag("--dialect", dialect.name());
+        if self.key_prefix.is_some() {
+            // The configured prefix belongs to the selected dialect.
+            flags += &flag("--key-prefix", "");
+        }
+        flags
     }
 
     fn url_flags(&self) -> String {
-        let Some(origin) = self.origin.as_ref().filter(|origin| !origin.is_global_file()) else {
+        let Some(origin) = &self.origin else { return String::new() };
+        if origin.is_global_file() {
             return String::new();
-        };
+        }
+
         let is_from_flag = matches!(origin, Origin::Flag(_));
         if !is_from_flag && self.nodes.iter().any(Node::has_own_password) {
             return " --distributed".to_owned();
         }
+
         let urls = self.nodes.iter().map(Node::exported_url);
         urls.map(|url| flag("--store", &url)).collect()
     }
@@ -48,8 +55,11 @@ impl Store {
 
     fn password_file_flag(&self) -> String {
         setting_flag(self.password_file.as_ref(), |file| {
-            let path = std::path::absolute(file).map(|path| path.display().to_string());
-            flag("--store-password-file", &path.unwrap_or_else(|_| file.clone()))
+            let path = match std::path::absolute(file) {
+                Ok(path) => path.display().to_string(),
+                Err(_) => file.clone(),
+            };
+            flag("--store-password-file", &path)
         })
     }
 
@@ -73,8 +83,10 @@ impl Node {
 }
 
 fn setting_flag<T>(setting: Option<&Sourced<T>>, flag: impl Fn(&T) -> String) -> String {
-    let unseen = setting.filter(|setting| !setting.origin.is_global_file());
-    unseen.map(|setting| flag(&setting.value)).unwrap_or_default()
+    match setting {
+        Some(setting) if !setting.origin.is_global_file() => flag(&setting.value),
+        _ => String::new(),
+    }
 }
 
 fn flag(name: &str, value: &str) -> String {

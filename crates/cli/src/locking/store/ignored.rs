@@ -9,20 +9,22 @@ impl Store {
         // Building a client does not connect.
         let other_dialect = || {
             let dialect = self.dialect().filter(|dialect| *dialect != Dialect::NATIVE)?;
-            Some(self.build(dialect, self.prefix_in(dialect)).ok()?.capabilities())
+            let client = self.build(dialect, self.prefix_in(dialect)).ok()?;
+            Some(client.capabilities())
         };
-        let (is_ignored, why) = match key {
-            Key::MaxTtl => (!self.is_quorum(), "only a quorum uses it"),
-            Key::StorePasswordFile | Key::StorePasswordCommand => {
-                (!self.nodes.iter().any(Node::is_remote), "a local store has no password")
+        let is_local = !self.nodes.iter().any(Node::is_remote);
+
+        match key {
+            Key::MaxTtl if !self.is_quorum() => Some("only a quorum uses it"),
+            Key::StorePasswordFile | Key::StorePasswordCommand if is_local => {
+                Some("a local store has no password")
             }
-            Key::Meta | Key::Label => {
-                (!other_dialect()?.metadata, "this dialect does not store it")
+            Key::Meta | Key::Label if !other_dialect()?.metadata => {
+                Some("this dialect does not store it")
             }
-            Key::Kill => (!other_dialect()?.revoke, "this dialect's locks cannot be revoked"),
-            Key::Claim => (!other_dialect()?.queue, "this dialect has no queue"),
-            _ => return None,
-        };
-        is_ignored.then_some(why)
+            Key::Kill if !other_dialect()?.revoke => Some("this dialect's locks cannot be revoked"),
+            Key::Claim if !other_dialect()?.queue => Some("this dialect has no queue"),
+            _ => None,
+        }
     }
 }

@@ -31,21 +31,23 @@ pub(super) enum Source {
 impl Source {
     /// Returns one line for all stores, or one line per store.
     fn read(&self, stores: usize) -> Result<Vec<String>, String> {
-        let (text, subject) = match self {
-            Self::File(path) => {
-                (text_of(Path::new(path)), format!("points to {}, which", shown_path(path)))
-            }
+        let subject = match self {
+            Self::File(path) => format!("points to {}, which", shown_path(path)),
+            Self::Command(_) => "printed output that".to_owned(),
+        };
+
+        let text = match self {
+            Self::File(path) => text_of(Path::new(path)),
             Self::Command(script) => {
                 // A `fencelock` call in the command must not run the command again.
                 let script = format!("unset FENCELOCK_STORE_PASSWORD_COMMAND; {script}");
-                let output = child::capture(&script, COMMAND_TIMEOUT, FILE_BYTES_MAX);
-                (
-                    utf8(output.map_err(|error| format!("failed: {error}"))?),
-                    "printed output that".to_owned(),
-                )
+                let output = child::capture(&script, COMMAND_TIMEOUT, FILE_BYTES_MAX)
+                    .map_err(|error| format!("failed: {error}"))?;
+                utf8(output)
             }
         };
         let text = text.map_err(|error| format!("{subject} can't be read: {error}"))?;
+
         let lines = lines_of(&text, stores);
         match lines.len() {
             0 => Err(format!("{subject} contains no password")),
@@ -65,16 +67,20 @@ impl Source {
         first: String,
         reread: impl Fn(&Self) -> Result<String, String> + Send + Sync + 'static,
     ) -> CredentialsProvider {
-        let (source, was_used) = (self.clone(), AtomicBool::new(false));
+        let source = self.clone();
+        let was_used = AtomicBool::new(false);
         // A pipe can be read only once.
         let is_fixed = matches!(self, Self::File(path) if !Path::new(path).is_file());
+
         CredentialsProvider::new(move || {
-            let is_due = was_used.swap(true, Ordering::Relaxed) && !is_fixed;
-            let password = if is_due { reread(&source) } else { Ok(first.clone()) };
-            std::future::ready(password.map(|password| match source {
+            let is_first_use = !was_used.swap(true, Ordering::Relaxed);
+            let password =
+                if is_first_use || is_fixed { Ok(first.clone()) } else { reread(&source) };
+            let credentials = password.map(|password| match source {
                 Self::File(_) => Credentials::new(password),
                 Self::Command(_) => Credentials::new(password).expires_in(COMMAND_LIFETIME),
-            }))
+            });
+            std::future::ready(credentials)
         })
     }
 }
@@ -91,31 +97,50 @@ pub(super) fn assign(nodes: &mut [Node], source: &Source, origin: &Origin) -> Re
     let stores = nodes.len();
     let lines = source.read(stores).map_err(|why| origin.fail(&why).with_code(Exit::Config))?;
     let is_shared = stores > 1 && lines.len() == 1;
-    for (index, node) in nodes.iter_mut().enumerate().filter(|(_, node)| node.is_remote()) {
-        let own = move |lines: &[String]| lines.get(index).unwrap_or(&lines[0]).clone();
-        let (first, origin) = (own(&lines), origin.clone());
+
+    for (index, node) in nodes.iter_mut().enumerate() {
+        if !node.is_remote() {
+            continue;
+        }
+        let first = line_for(index, &lines);
         if is_blank(&first) || (is_shared && has_password(&node.url)) {
             continue;
         }
-        node.password = Some(source.provider(first, move |source| {
-            source.read(stores).map(|lines| own(&lines)).map_err(|why| format!("{origin} {why}"))
-        }));
+
+        let origin = origin.clone();
+        let reread = move |source: &Source| match source.read(stores) {
+            Ok(lines) => Ok(line_for(index, &lines)),
+            Err(why) => Err(format!("{origin} {why}")),
+        };
+        node.password = Some(source.provider(first, reread));
     }
     Ok(())
+}
+
+/// Returns the line of the node at `index`, or the line that all nodes share.
+fn line_for(index: usize, lines: &[String]) -> String {
+    lines.get(index).unwrap_or(&lines[0]).clone()
 }
 
 /// Returns the significant lines.
 fn lines_of(text: &str, stores: usize) -> Vec<&str> {
     // Some editors add a byte order mark.
     let all: Vec<&str> = text.trim_start_matches('\u{feff}').lines().collect();
-    let used = all.iter().rposition(|line| !is_blank(line)).map_or(0, |last| last + 1);
-    let has_gaps = all[..used].iter().any(|line| is_blank(line));
-    let is_one_for_each = stores > 1 && used > 1 && [used, all.len()].contains(&stores);
-    match is_one_for_each {
-        true if used == stores => all[..used].to_vec(),
-        true if !has_gaps => all,
-        _ => all.into_iter().filter(|line| !is_blank(line)).collect(),
+    let last_password = all.iter().rposition(|line| !is_blank(line));
+    let used = last_password.map_or(0, |last| last + 1);
+
+    // With one line for each store, a blank line stands for a store without a password.
+    if stores > 1 && used > 1 {
+        if used == stores {
+            return all[..used].to_vec();
+        }
+        let has_gaps = all[..used].iter().any(|line| is_blank(line));
+        if all.len() == stores && !has_gaps {
+            return all;
+        }
     }
+
+    all.into_iter().filter(|line| !is_blank(line)).collect()
 }
 
 fn is_blank(line: &str) -> bool {
