@@ -26,13 +26,15 @@ pub(super) fn set(command: &mut Command, variables: &LeaseVariables<'_>) {
     for variable in LEASE_VARIABLES {
         command.env_remove(variable);
     }
+
     command.env("FENCELOCK_NAME", names(variables));
     command.env("FENCELOCK_STORE", &variables.store);
     if let Some(fencing_token) = variables.fencing_token {
         command.env("FENCELOCK_FENCING_TOKEN", fencing_token.to_string());
     }
-    let until = SystemTime::now().checked_add(variables.validity_left);
-    if let Some(since_1970) = until.and_then(|until| until.duration_since(UNIX_EPOCH).ok()) {
+    if let Some(until) = SystemTime::now().checked_add(variables.validity_left)
+        && let Ok(since_1970) = until.duration_since(UNIX_EPOCH)
+    {
         command.env("FENCELOCK_DEADLINE_MS", since_1970.as_millis().to_string());
     }
     if let Some(token) = &variables.token {

@@ -24,12 +24,7 @@ pub(super) struct Heartbeat {
 
 impl Heartbeat {
     pub(super) fn from_environment() -> Self {
-        let target = || {
-            let timeout = Duration::from_micros(env::var("WATCHDOG_USEC").ok()?.parse().ok()?);
-            let address = address(&env::var_os("NOTIFY_SOCKET")?).ok()?;
-            Some((address, INTERVAL_MIN.max(timeout / BEATS_PER_TIMEOUT)))
-        };
-        Self { target: is_own_pid("WATCHDOG_PID").then(target).flatten(), is_paused: false.into() }
+        Self { target: target_from_environment(), is_paused: Cell::new(false) }
     }
 
     /// Sends notifications for as long as it is polled. Never returns.
@@ -51,11 +46,28 @@ impl Heartbeat {
     }
 
     fn beat(&self) {
-        if let Some((address, _)) = self.target.as_ref().filter(|_| !self.is_paused.get()) {
+        if self.is_paused.get() {
+            return;
+        }
+        if let Some((address, _)) = &self.target {
             // The service manager reports a missed notification itself.
             let _ = notify(address);
         }
     }
+}
+
+fn target_from_environment() -> Option<(SocketAddr, Duration)> {
+    if !is_own_pid("WATCHDOG_PID") {
+        return None;
+    }
+
+    let micros = env::var("WATCHDOG_USEC").ok()?;
+    let timeout = Duration::from_micros(micros.parse().ok()?);
+    let interval = INTERVAL_MIN.max(timeout / BEATS_PER_TIMEOUT);
+
+    let socket = env::var_os("NOTIFY_SOCKET")?;
+    let address = address(&socket).ok()?;
+    Some((address, interval))
 }
 
 fn notify(address: &SocketAddr) -> io::Result<usize> {

@@ -113,10 +113,12 @@ impl Runner<'_> {
                 Err(failure)
             }
         };
+
         let Job { names, mode, has_chosen_token, floor, .. } = self.job;
         let request =
             Request { mutex, names, mode, has_chosen_token, floor, is_standby: self.is_election() };
         let guard = waiting::acquire(self.context, &request, signals, accept).await?;
+
         self.report_grant(&guard);
         self.run_command(guard, watchdog, signals).await
     }
@@ -135,33 +137,36 @@ impl Runner<'_> {
     /// Checks that no signal is pending and that the lease leaves time to stop the command.
     async fn may_start(&self, guard: &AnyGuard, signals: &Signals) -> Result<(), Failure> {
         self.check_signals(signals)?;
+
         let clock = self.client.clock();
         // A hand-off or a slow grant can leave only moments until TERM is due. Renew it first.
         let headroom = self.timing.term_at(guard.deadline()).saturating_since(clock.now());
         if headroom > self.timing.lease() / 4 {
             return Ok(());
         }
+
         while let Err(error) = guard.renew(self.timing.ttl).await {
             if error.retry() != RetryAdvice::Later {
                 // If an outage outlasted the claim, report the outage: the command never ran.
-                return Err(self.context.failure(&guard.renewal_error().unwrap_or(error)));
+                let cause = guard.renewal_error().unwrap_or(error);
+                return Err(self.context.failure(&cause));
             }
             tokio::time::sleep(RENEW_PAUSE).await;
             self.check_signals(signals)?;
         }
+
         self.check_signals(signals)?;
         if self.timing.term_at(guard.deadline()) > clock.now() {
             return Ok(());
         }
-        Err(Failure::new(
-            Exit::Unavailable,
-            format!(
-                "{} in {}: the store replies too slowly for this ttl, so the command was not \
-                 started; use a longer --ttl",
-                names::shown(self.job.names),
-                self.store
-            ),
-        ))
+
+        let message = format!(
+            "{} in {}: the store replies too slowly for this ttl, so the command was not \
+             started; use a longer --ttl",
+            names::shown(self.job.names),
+            self.store
+        );
+        Err(Failure::new(Exit::Unavailable, message))
     }
 
     async fn run_command(
@@ -173,9 +178,10 @@ impl Runner<'_> {
         let what = names::shown(self.job.names);
         let clock = self.client.clock();
         let on_lost = self.context.settings.on_lost;
+
         let grant = Grant { at: Instant::now(), fencing_token: guard.fencing_token() };
-        let first = kill_deadline(&clock, self.timing, on_lost, guard.deadline());
-        let child = match spawn(self.command(&guard), watchdog, first) {
+        let first_kill_at = kill_deadline(&clock, self.timing, on_lost, guard.deadline());
+        let child = match spawn(self.command(&guard), watchdog, first_kill_at) {
             Ok(child) => child,
             Err(error) => {
                 self.release_now(guard).await;
@@ -183,7 +189,8 @@ impl Runner<'_> {
             }
         };
         self.grant.set(Some(grant));
-        let (kill_at, kill_at_seen) = watch::channel(first);
+
+        let (kill_at, kill_at_seen) = watch::channel(first_kill_at);
         let (stop, stop_seen) = watch::channel(None);
         let console = &self.context.console;
         let lease = Lease {
@@ -201,6 +208,7 @@ impl Runner<'_> {
             released_by_command: Cell::new(false),
             lost: Cell::new(false),
         };
+
         let still_valid =
             || on_lost == OnLost::Ignore || lease.released_by_command.get() || guard.is_valid();
         let notice = |notice: Notice| console.error(&format!("{what}: {notice}"));
@@ -213,20 +221,25 @@ impl Runner<'_> {
             is_nested: nesting::is_nested(),
             reports_daemons: self.is_election(),
         };
+
         let supervised = self.heartbeat.pause_for(supervise(child, watchdog, signals, controls));
         let outcome = tokio::select! {
             outcome = supervised => outcome,
             () = lease.follow() => unreachable!("a lease is followed until the command ends"),
             () = self.check_health(&lease) => unreachable!("the checks have no end"),
         };
-        let (lost, revoked) = (lease.lost.get(), lease.is_revoked());
+
+        let lost = lease.lost.get();
+        let revoked = lease.is_revoked();
         let released_by_command = lease.released_by_command.get();
         drop(lease);
         let outcome = outcome.map_err(|error| {
             Failure::internal(format!("killed the command because supervising it failed: {error}"))
         });
+
         // If the command released the lock itself, the lock was held until then.
         let released = if released_by_command { Released::Held } else { self.release(guard).await };
+
         let outcome = outcome?;
         self.keyboard_signal.set(outcome.keyboard_signal);
         Ok(Ended { outcome, lost, revoked, released })
@@ -260,6 +273,7 @@ impl Runner<'_> {
         let mut words = self.job.command.iter();
         let mut command = Command::new(words.next().cloned().unwrap_or_default());
         command.args(words);
+
         let export = self.context.settings.export_token;
         let variables = LeaseVariables {
             names: self.job.names,
@@ -290,18 +304,17 @@ impl Runner<'_> {
                 self.store
             )
         });
-        if !self.context.settings.json {
-            if self.is_election() {
-                let term = fencing_token.map_or(String::new(), |term| format!(", term {term}"));
-                let what = names::shown(self.job.names);
-                console.notice(&format!("{what}: elected leader{term} [{}]", self.store));
+
+        if self.context.settings.json {
+            let Job { names, mode, .. } = self.job;
+            let ttl = self.timing.lease();
+            for record in guard.records(&self.context.settings, self.client, names, mode, ttl) {
+                console.raw_line(record.to_line().trim_end());
             }
-            return;
-        }
-        let Job { names, mode, .. } = self.job;
-        let ttl = self.timing.lease();
-        for record in guard.records(&self.context.settings, self.client, names, mode, ttl) {
-            console.raw_line(record.to_line().trim_end());
+        } else if self.is_election() {
+            let term = fencing_token.map_or(String::new(), |term| format!(", term {term}"));
+            let what = names::shown(self.job.names);
+            console.notice(&format!("{what}: elected leader{term} [{}]", self.store));
         }
     }
 }
@@ -325,11 +338,13 @@ pub(super) fn supervision_failure(error: &io::Error) -> Failure {
 /// The embedded store frees the lock as soon as both are gone. That is safe because the watchdog
 /// exits only after the command and its descendants.
 fn binding(watchdog: &Watchdog) -> Binding {
-    let processes: Option<Vec<ProcessId>> =
-        [rustix::process::getpid(), watchdog.pid()].into_iter().map(identify).collect();
+    let pids = [rustix::process::getpid(), watchdog.pid()];
+    let processes: Option<Vec<ProcessId>> = pids.into_iter().map(identify).collect();
     processes.map_or(Binding::Unbound, Binding::Processes)
 }
 
 fn identify(pid: Pid) -> Option<ProcessId> {
-    Some(ProcessId { pid: pid.as_raw_pid().try_into().ok()?, started: start_time(pid)? })
+    let number = pid.as_raw_pid().try_into().ok()?;
+    let started = start_time(pid)?;
+    Some(ProcessId { pid: number, started })
 }

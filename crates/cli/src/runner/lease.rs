@@ -46,13 +46,16 @@ impl Lease<'_> {
     /// Follows the lease. Never returns; the caller drops the future when the command ends.
     pub(super) async fn follow(&self) {
         let mut deadline = self.guard.deadline();
-        let (mut doubtful, mut revoke_seen) = (false, false);
+        let mut doubtful = false;
+        let mut revoke_seen = false;
+
         // Avoid the cost of subscribing for a short command.
         let revoked = async {
             tokio::time::sleep(SUBSCRIBE_AFTER).await;
             self.guard.revoked().await;
         };
         tokio::pin!(revoked);
+
         loop {
             let term_at = self.timing.term_at(deadline);
             tokio::select! {
@@ -83,7 +86,9 @@ impl Lease<'_> {
     }
 
     fn renewed(&self, deadline: Moment) {
-        self.kill_at.send_replace(kill_deadline(&self.clock, self.timing, self.on_lost, deadline));
+        let kill_at = kill_deadline(&self.clock, self.timing, self.on_lost, deadline);
+        self.kill_at.send_replace(kill_at);
+
         self.console.detail(|| {
             let left = deadline.saturating_since(self.clock.now());
             format!("renewed {}: valid for {} [{}]", self.what, duration::show(left), self.store)
@@ -102,6 +107,7 @@ impl Lease<'_> {
             ));
             return;
         }
+
         self.lost.set(true);
         let kill_at = self.instant(self.timing.kill_at(deadline));
         self.stop.send_replace(Some(Stop { reason: StopReason::Lost, kill_at: Some(kill_at) }));
@@ -113,14 +119,17 @@ impl Lease<'_> {
 
     /// Returns a message suffix that says why the last renewal failed, if it did.
     fn renewal_failure(&self) -> String {
-        let describe = |error| format!("; last error: {}", failure::cause_of(&error));
-        self.guard.renewal_error().map(describe).unwrap_or_default()
+        match self.guard.renewal_error() {
+            Some(error) => format!("; last error: {}", failure::cause_of(&error)),
+            None => String::new(),
+        }
     }
 
     /// Stops the command at `--max-hold`. This is not a loss, so `--on-lost` does not apply.
     fn max_hold_reached(&self, deadline: Moment) {
         let kill_at = self.instant(self.timing.kill_at(deadline));
         self.stop.send_replace(Some(Stop { reason: StopReason::MaxHold, kill_at: Some(kill_at) }));
+
         let most = self.timing.max_hold.map_or_else(String::new, duration::show);
         self.console.error(&format!(
             "{} is reaching its --max-hold of {most}; stopping the command [{}]",
@@ -133,9 +142,10 @@ impl Lease<'_> {
         if self.stop.borrow().is_some() {
             return;
         }
-        let kill_at =
-            self.kill.then(|| self.instant(self.clock.now().saturating_add(self.timing.grace)));
+
+        let kill_at = if self.kill { Some(self.instant(self.grace_end())) } else { None };
         self.stop.send_replace(Some(Stop { reason: StopReason::Revoked, kill_at }));
+
         let rest = match kill_at {
             None => "sending TERM to the command".to_owned(),
             Some(_) => format!("stopping the command within {}", duration::show(self.timing.grace)),
@@ -148,7 +158,8 @@ impl Lease<'_> {
         if self.is_being_stopped() {
             return;
         }
-        let kill_at = Some(self.instant(self.clock.now().saturating_add(self.timing.grace)));
+
+        let kill_at = Some(self.instant(self.grace_end()));
         self.stop.send_replace(Some(Stop { reason: StopReason::Unhealthy, kill_at }));
         self.console.error(&format!(
             "{}: the leader is unhealthy; stopping the command and resigning [{}]",
@@ -180,6 +191,7 @@ impl Lease<'_> {
             self.released_by_command();
             return;
         }
+
         let rest = match self.on_lost {
             OnLost::Term if self.is_being_stopped() => "the command is being stopped",
             OnLost::Term => "stopping the command",
@@ -187,14 +199,13 @@ impl Lease<'_> {
         };
         let cause = self.renewal_failure();
         let message = format!("{} was lost in {}: {reason}; {rest}{cause}", self.what, self.store);
+
         self.lost.set(true);
-        if self.on_lost == OnLost::Ignore {
-            self.console.error(&message);
-            return;
+        if self.on_lost == OnLost::Term {
+            let latest = self.timing.kill_at(deadline);
+            let kill_at = self.instant(latest.min(self.grace_end()));
+            self.stop.send_replace(Some(Stop { reason: StopReason::Lost, kill_at: Some(kill_at) }));
         }
-        let grace_over = self.clock.now().saturating_add(self.timing.grace);
-        let kill_at = self.instant(self.timing.kill_at(deadline).min(grace_over));
-        self.stop.send_replace(Some(Stop { reason: StopReason::Lost, kill_at: Some(kill_at) }));
         self.console.error(&message);
     }
 
@@ -212,6 +223,11 @@ impl Lease<'_> {
         self.stop.borrow().is_some_and(|stop| stop.reason == reason)
     }
 
+    /// Returns the end of a grace period that begins now.
+    fn grace_end(&self) -> Moment {
+        self.clock.now().saturating_add(self.timing.grace)
+    }
+
     fn instant(&self, moment: Moment) -> Deadline {
         instant(&self.clock, moment)
     }
@@ -227,7 +243,10 @@ pub(super) fn kill_deadline(
     on_lost: OnLost,
     deadline: Moment,
 ) -> Option<Deadline> {
-    (on_lost == OnLost::Term).then(|| instant(clock, timing.kill_at(deadline)))
+    match on_lost {
+        OnLost::Term => Some(instant(clock, timing.kill_at(deadline))),
+        OnLost::Ignore => None,
+    }
 }
 
 /// Converts a moment on the library's clock to a deadline for the supervisor.

@@ -15,13 +15,10 @@ use crate::base::failure::Failure;
 /// # Errors
 /// Fails if it is not found (127) or not executable (126).
 pub(super) fn check(program: &OsStr) -> Result<(), Failure> {
-    let shown = program.to_string_lossy();
-    let shown = shown.escape_debug();
-    let not_found =
-        || Failure::new(Exit::NotFound, format!("cannot run {shown}: command not found"));
     if program.is_empty() {
         return Err(Failure::new(Exit::NotFound, "the command name is empty"));
     }
+
     let mut found = false;
     for candidate in candidates(program) {
         match state(&candidate) {
@@ -30,11 +27,14 @@ pub(super) fn check(program: &OsStr) -> Result<(), Failure> {
             State::Absent => {}
         }
     }
+
+    let shown = program.to_string_lossy();
+    let shown = shown.escape_debug();
     if found {
         let message = format!("cannot run {shown}: not executable");
         return Err(Failure::new(Exit::NotExecutable, message));
     }
-    Err(not_found())
+    Err(Failure::new(Exit::NotFound, format!("cannot run {shown}: command not found")))
 }
 
 /// Adds advice to a failure of [`check`] if the program looks like a line of shell.
@@ -43,6 +43,7 @@ pub(super) fn suggest_shell(failure: Failure, program: &OsStr, has_script_option
     if !is_script || failure.code() != Exit::NotFound.code() {
         return failure;
     }
+
     let remedy =
         if has_script_option { "use -c in place of `--`" } else { "put `sh -c` before it" };
     let message = format!("{failure}; to run it with a shell, {remedy}");

@@ -39,20 +39,14 @@ pub(crate) fn with_runner(
     context.check_lease(context.settings.ttl.as_ref())?;
     context.check_lease(context.settings.min_hold.as_ref())?;
     let timing = Timing::of(&context.settings)?;
-    let program = job.command.first().cloned().unwrap_or_default();
-    let has_script_option = commands == CommandCount::One && job.names.len() == 1;
-    lookup::check(&program).map_err(|it| lookup::suggest_shell(it, &program, has_script_option))?;
-    if job.health.is_some() {
-        lookup::check("/bin/sh".as_ref()).map_err(|failure| {
-            let message = format!("--health-cmd needs a shell: {failure}");
-            failure.with_message(message)
-        })?;
-    }
+    check_programs(&job, commands)?;
+
     let client = context.store.open()?;
     // Both require a single thread. The client starts its threads on first use.
     let mut watchdog = Watchdog::fork(commands).map_err(|error| supervision_failure(&error))?;
     let signals = Signals::install().map_err(|error| supervision_failure(&error))?;
     let signals = signals.forward_to(context.settings.forward_to);
+
     let mut keyboard_signal = None;
     let end = context::block_on(async {
         let unconfirmed = Cell::new(false);
@@ -69,21 +63,41 @@ pub(crate) fn with_runner(
             heartbeat: Heartbeat::from_environment(),
             grant: Cell::new(None),
         };
+
         let end = tokio::select! {
             biased;
             () = runner.heartbeat.run() => unreachable!("the heartbeat has no end"),
             end = execute(&runner, &mut watchdog, &signals) => end,
         };
         keyboard_signal = runner.keyboard_signal.get();
+
         // Do not wait again for a store that did not confirm the release.
         let limit = if unconfirmed.get() { Duration::ZERO } else { CLOSE_WITHIN };
         context::close_within(client, limit).await;
         end
     });
     drop(watchdog);
+
     if let Some(signal) = keyboard_signal {
         // `Runner::conclude` has already printed any message.
         return Err(Failure::killed_by(signal));
     }
     end
+}
+
+/// Fails if the command, or the shell for its health check, cannot be run.
+fn check_programs(job: &Job<'_>, commands: CommandCount) -> Result<(), Failure> {
+    let program = job.command.first().cloned().unwrap_or_default();
+    if let Err(failure) = lookup::check(&program) {
+        let has_script_option = commands == CommandCount::One && job.names.len() == 1;
+        return Err(lookup::suggest_shell(failure, &program, has_script_option));
+    }
+
+    if job.health.is_some()
+        && let Err(failure) = lookup::check("/bin/sh".as_ref())
+    {
+        let message = format!("--health-cmd needs a shell: {failure}");
+        return Err(failure.with_message(message));
+    }
+    Ok(())
 }

@@ -15,20 +15,25 @@ impl Runner<'_> {
     /// Releases the lock, or leaves it to expire after `--min-hold`.
     pub(super) async fn release(&self, guard: AnyGuard) -> Released {
         let now = self.client.clock().now();
-        let rest =
-            guard.min_hold_end().map(|until| until.saturating_since(now)).unwrap_or_default();
+        let rest = guard.min_hold_end().map(|end| end.saturating_since(now)).unwrap_or_default();
         let was_valid = guard.is_valid();
+
         let result = guard.try_release().await;
         let released = *result.as_ref().unwrap_or(&Released::Unknown);
         self.unconfirmed.set(released == Released::Unknown);
-        self.release_problem.set(match result {
+
+        let problem = match result {
             Ok(Released::Expired | Released::Taken) if was_valid => {
                 loss::foreign_value(self.client, self.job.names).await
             }
-            result => result.err().as_ref().map(cause_of),
-        });
+            Ok(_) => None,
+            Err(error) => Some(cause_of(&error)),
+        };
+        self.release_problem.set(problem);
+
         self.context.console.detail(|| {
-            let (what, store) = (names::shown(self.job.names), &self.store);
+            let what = names::shown(self.job.names);
+            let store = &self.store;
             if rest.is_zero() || released != Released::Held {
                 format!("{} [{store}]", describe_release(&what, released))
             } else {
@@ -57,20 +62,24 @@ impl Runner<'_> {
         let Ended { outcome, lost, released, .. } = ended;
         let what = names::shown(self.job.names);
         let store = &self.store;
+
         match outcome.stopped_by_us {
             // Neither the lock nor the command is at fault.
             Some(StopReason::WatchdogDied) => return Err(Failure::silent(Exit::Internal.code())),
             Some(_) => return Err(Failure::silent(Exit::Lost.code())),
             None => {}
         }
-        let own = outcome.status.exit_code();
+
+        let own_code = outcome.status.exit_code();
+        let succeeded = outcome.status == Status::Code(0);
+        let code_if_lost = if succeeded { Exit::Lost.code() } else { own_code };
         if *lost {
-            let code = if outcome.status == Status::Code(0) { Exit::Lost.code() } else { own };
-            return Err(Failure::silent(code));
+            return Err(Failure::silent(code_if_lost));
         }
+
         let cause = self.release_problem.take();
         let why = match released {
-            Released::Held => return Ok(own),
+            Released::Held => return Ok(own_code),
             Released::Expired => "the lease ended before the command did",
             Released::Taken => "another client acquired it before the command ended",
             _ => {
@@ -78,23 +87,22 @@ impl Runner<'_> {
                     Some(cause) => format!("cannot release {what}: {cause}"),
                     None => format!("{store} did not confirm the release of {what}"),
                 };
-                self.context.console.notice(&format!(
-                    "{problem}; the lock expires within {}",
-                    duration::show(self.timing.lease().max(self.timing.min_hold))
-                ));
-                return Ok(own);
+                let expiry = duration::show(self.timing.lease().max(self.timing.min_hold));
+                let message = format!("{problem}; the lock expires within {expiry}");
+                self.context.console.notice(&message);
+                return Ok(own_code);
             }
         };
+
         let why = cause.as_deref().unwrap_or(why);
-        let so = match self.job.mode {
+        let risk = match self.job.mode {
             None => "another holder may have run at the same time",
             Some(LockMode::Shared) => "an exclusive holder may have run at the same time",
             Some(LockMode::Permits { .. }) => "the limit may have been exceeded",
         };
-        let message = format!("{what} in {store} was lost: {why}; {so}");
+        let message = format!("{what} in {store} was lost: {why}; {risk}");
         self.context.console.error(&message);
-        let code = if outcome.status == Status::Code(0) { Exit::Lost.code() } else { own };
-        Err(Failure::silent(code))
+        Err(Failure::silent(code_if_lost))
     }
 }
 

@@ -33,22 +33,22 @@ impl Timing {
     /// Reads the settings. Fails if the TTL or maximum hold leaves no time to stop the command.
     pub(super) fn of(settings: &Settings) -> Result<Self, Failure> {
         let ttl = settings.ttl.as_ref().map_or(TTL_DEFAULT, |ttl| ttl.value);
-        if let Some(setting) = settings.ttl.as_ref().filter(|ttl| ttl.value < TTL_MIN) {
-            return Err(setting.origin.fail(&format!(
-                "must be at least {} to leave time to stop the command, not {}",
-                duration::show(TTL_MIN),
-                duration::show(ttl)
-            )));
+        if let Some(setting) = &settings.ttl {
+            check_time_to_stop(setting)?;
         }
         let (min_hold, max_hold) = holds(settings)?;
+
         // The command must be stopped within the shorter of the two.
         let duration = ttl.min(max_hold.unwrap_or(ttl));
         let kill_margin = KILL_MARGIN_MIN.max(duration / KILL_MARGIN_SHARE);
         let grace = match &settings.grace {
             None => GRACE_MAX.min(duration / 4),
             Some(explicit) if explicit.value.saturating_add(kill_margin) > duration / 2 => {
-                let bounds = if duration < ttl { &settings.max_hold } else { &settings.ttl };
-                let longer = if duration < ttl { "max-hold" } else { "ttl" };
+                let (longer, bound) = if duration < ttl {
+                    ("max-hold", &settings.max_hold)
+                } else {
+                    ("ttl", &settings.ttl)
+                };
                 let most = (duration / 2).saturating_sub(kill_margin);
                 let failure = explicit.origin.fail(&format!(
                     "of {} is too long for a {longer} of {}: use at most {}, or a longer --{longer}",
@@ -56,10 +56,11 @@ impl Timing {
                     duration::show(duration),
                     duration::show(most)
                 ));
-                return Err(blame_flag(failure, bounds.as_ref()));
+                return Err(blame_flag(failure, bound.as_ref()));
             }
             Some(explicit) => explicit.value,
         };
+
         Ok(Self { ttl, grace, kill_margin, min_hold, max_hold })
     }
 
@@ -92,13 +93,8 @@ impl Timing {
 fn holds(settings: &Settings) -> Result<(Duration, Option<Duration>), Failure> {
     let min_hold = settings.min_hold.as_ref().map_or(Duration::ZERO, |min_hold| min_hold.value);
     let Some(most) = &settings.max_hold else { return Ok((min_hold, None)) };
-    if most.value < TTL_MIN {
-        return Err(most.origin.fail(&format!(
-            "must be at least {} to leave time to stop the command, not {}",
-            duration::show(TTL_MIN),
-            duration::show(most.value)
-        )));
-    }
+
+    check_time_to_stop(most)?;
     if most.value < min_hold {
         let failure = most.origin.fail(&format!(
             "of {} is shorter than the --min-hold of {}",
@@ -108,6 +104,18 @@ fn holds(settings: &Settings) -> Result<(Duration, Option<Duration>), Failure> {
         return Err(blame_flag(failure, settings.min_hold.as_ref()));
     }
     Ok((min_hold, Some(most.value)))
+}
+
+/// Fails if a TTL or maximum hold is too short to stop the command within it.
+fn check_time_to_stop(setting: &Sourced<Duration>) -> Result<(), Failure> {
+    if setting.value < TTL_MIN {
+        return Err(setting.origin.fail(&format!(
+            "must be at least {} to leave time to stop the command, not {}",
+            duration::show(TTL_MIN),
+            duration::show(setting.value)
+        )));
+    }
+    Ok(())
 }
 
 /// Reports a conflict between two settings as a usage error if the other one is a flag.
