@@ -42,11 +42,14 @@ impl LongWait {
         if now < self.due {
             return;
         }
+
         let next = now.saturating_add(context.settings.warn_after.saturating_mul(SILENCE));
         let silence = context.silent_until.note_unless(names, next, |until| now < *until);
         self.due = silence.unwrap_or(next);
+
         if silence.is_none() {
-            let (waited, cause) = (rounded(now.saturating_since(self.since)), cause());
+            let waited = rounded(now.saturating_since(self.since));
+            let cause = cause();
             tracing::warn!(
                 lock = %names, store = %context.display, %waited, %cause,
                 "still waiting for a lock"

@@ -43,12 +43,15 @@ impl Error {
             }
             Obstacle::Seen { view, age, own_hold } => (view, age, own_hold),
         };
-        let why = match own_hold.map(rounded) {
+
+        let mut why = match own_hold.map(rounded) {
             Some(held) => format!("{}held by this process itself for {held}", view.subject(names)),
             None => view.situation(names),
         };
-        let stale = (age > STALE_AFTER).then(|| format!(" (last confirmed {} ago)", rounded(age)));
-        expired(&format!(": {why}{}", stale.unwrap_or_default())).with_holder(view.holder)
+        if age > STALE_AFTER {
+            why += &format!(" (last confirmed {} ago)", rounded(age));
+        }
+        expired(&format!(": {why}")).with_holder(view.holder)
     }
 
     /// Advises a waiter that was granted its lock several times, but could not use it.
