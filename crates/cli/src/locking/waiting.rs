@@ -96,7 +96,7 @@ async fn wait_once(
     let waiting = Arc::new(Waiting {
         console: Arc::clone(&context.console),
         what: names::shown(names),
-        has_several_names: names.len() > 1,
+        name_count: names.len(),
         is_single_attempt,
         store: store.to_owned(),
         began,
@@ -268,7 +268,7 @@ fn since(since: Option<SystemTime>) -> String {
 struct Waiting {
     console: Arc<Console>,
     what: String,
-    has_several_names: bool,
+    name_count: usize,
     /// Whether the call does not wait, and so shows no progress.
     is_single_attempt: bool,
     store: String,
@@ -300,8 +300,7 @@ impl Waiting {
 
     /// Reports the holder: in a status line on a terminal, otherwise only the first time.
     fn busy(&self, busy: &BusyView) {
-        let which =
-            if self.has_several_names { format!("`{}` is ", busy.name) } else { String::new() };
+        let which = busy.subject(self.name_count);
         if let Ok(mut last) = self.which.lock() {
             last.clone_from(&which);
         }
@@ -327,8 +326,7 @@ impl Waiting {
     fn status_lines(&self, busy: &BusyView, which: &str) -> Vec<String> {
         let Self { what, store, .. } = self;
         let holder = view::describe_holders(&busy.holder);
-        let busy_name =
-            if self.has_several_names { format!("`{}`", busy.name) } else { what.clone() };
+        let busy_name = if self.name_count > 1 { format!("`{}`", busy.name) } else { what.clone() };
 
         let mut place = String::new();
         let mut rank = String::new();
@@ -412,15 +410,14 @@ impl Waiting {
 
             if !is_standby || self.logged.lock().is_ok_and(|logged| *logged != line) {
                 self.log(&format!("[{}] ", duration::show(waited)), line);
-                due = waited + REPEAT_EVERY;
+                due = waited + Wait::WARN_EVERY;
             }
         }
     }
 }
 
-/// The library asks the store again after 30 seconds, and then warns every five minutes.
-const FIRST_REPEAT: Duration = Duration::from_millis(30_500);
-const REPEAT_EVERY: Duration = Duration::from_secs(300);
+/// The library asks the store again when its first warning is due, so leave time for the reply.
+const FIRST_REPEAT: Duration = Wait::WARN_AFTER.saturating_add(Duration::from_millis(500));
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// The time for releasing the votes that a minority of a quorum granted.
 const ROLL_BACK_WITHIN: Duration = Duration::from_millis(250);

@@ -37,7 +37,7 @@ use crate::{
     telemetry::Meter,
     types::{
         Contact, Error, ErrorKind, MAX_STRETCH, RequestTimeouts, StoreHistory, TimeoutSettings,
-        metadata, process,
+        Wait, metadata, process,
     },
 };
 
@@ -67,7 +67,7 @@ impl Default for Settings {
             connect_timeout: Duration::from_secs(2),
             discovery: Duration::ZERO,
             needs_warm_up: false,
-            warn_after: Duration::from_secs(30),
+            warn_after: Wait::WARN_AFTER,
             retain: Retain::DEFAULT,
             label: None,
             retry: RetryStrategy::default(),

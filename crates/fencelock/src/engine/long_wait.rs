@@ -5,10 +5,20 @@ use std::time::Duration;
 use fencelock_core::{Moment, Names};
 
 use super::context::Context;
-use crate::types::rounded;
+use crate::types::{Wait, rounded};
 
 /// Warnings about one lock are this many times `warn_after` apart.
 const SILENCE: u32 = 10;
+
+impl Wait {
+    /// The default of `warn_after`.
+    #[doc(hidden)] // For the command line's wait log.
+    pub const WARN_AFTER: Duration = Duration::from_secs(30);
+
+    /// The default time between warnings about one lock.
+    #[doc(hidden)] // For the command line's wait log.
+    pub const WARN_EVERY: Duration = Self::WARN_AFTER.saturating_mul(SILENCE);
+}
 
 /// When one call next reports its wait.
 #[derive(Clone, Copy)]

@@ -26,7 +26,10 @@ impl BusyView {
         format!("{}{}", self.subject(names), self.holder.situation())
     }
 
-    fn subject(&self, names: usize) -> String {
+    /// Returns the words that say which name is busy, if the waiter has several `names`.
+    #[doc(hidden)] // For the command line's wait log.
+    #[must_use]
+    pub fn subject(&self, names: usize) -> String {
         if names > 1 { format!("`{}` is ", self.name) } else { String::new() }
     }
 }
