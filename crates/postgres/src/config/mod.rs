@@ -117,7 +117,8 @@ impl Config {
         };
 
         // The last host gets the request's own limit, unless the user has set one for connecting.
-        let slow_hosts = if seconds.is_some() { hosts.len() } else { hosts.len() - 1 };
+        let slow_hosts =
+            if seconds.is_some() { hosts.len() } else { hosts.len().saturating_sub(1) };
         let discovery = connect_timeout.saturating_mul(slow_hosts.try_into().unwrap_or(u32::MAX));
 
         Ok(Self {

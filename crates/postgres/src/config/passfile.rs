@@ -11,6 +11,8 @@ use super::{Config, Host, default_socket_directory};
 
 /// A larger file is not a password file.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// The permission bits of everyone but the owner.
+const GROUP_OR_OTHERS: u32 = 0o077;
 
 /// Returns the password of the first matching line, or why an existing file was ignored.
 pub(crate) fn find(config: &Config, host: &Host, user: &str) -> Result<Option<Vec<u8>>, String> {
@@ -30,7 +32,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         return Err(io::Error::other("it is not a regular file of at most 4 MiB"));
     }
-    if metadata.permissions().mode() & 0o077 != 0 {
+    if metadata.permissions().mode() & GROUP_OR_OTHERS != 0 {
         return Err(io::Error::other("other users have access to it; run `chmod 600` on it"));
     }
 

@@ -103,24 +103,24 @@ impl From<StoreError> for Failure {
 impl Login<'_> {
     pub(super) async fn run(&self) -> Result<Connection, StoreError> {
         *self.progress.stage() = Stage::Silent;
-        let connection = match self.address {
+        let result = match self.address {
             Address::Tcp(address) => self.over_tcp(*address).await,
             // libpq ignores `sslmode` on a Unix socket.
             Address::Unix(path) => {
                 let stream =
                     fork::connect_unix(path).await.map_err(|error| self.unreachable(&error))?;
-                let connection = self.start(stream, NoTls, SslMode::Disable).await;
-                connection.map(|connection| connection.over(Transport::Unix))
+                let started = self.start(stream, NoTls, SslMode::Disable).await;
+                started.map(|connection| connection.over(Transport::Unix))
             }
         };
 
-        *self.progress.refusal() = match &connection {
+        *self.progress.refusal() = match &result {
             Err(Failure { error, .. }) if error.is_reachable() => {
                 Some(format!("{} refused the previous login: {}", self.host, super::cause(error)))
             }
             _ => None,
         };
-        let connection = connection.map_err(|failure| failure.error)?;
+        let connection = result.map_err(|failure| failure.error)?;
 
         *self.progress.stage() = Stage::LoggedIn;
         let checked = self.require_writable(connection).await;
@@ -235,13 +235,7 @@ impl Login<'_> {
     {
         let config = self.config;
         let user = self.credentials.and_then(|given| given.user.as_ref()).unwrap_or(&config.user);
-        let password = if let Some(credentials) = self.credentials {
-            Ok(Some(credentials.password.reveal().into()))
-        } else if let Some(password) = &config.password {
-            Ok(Some(password.reveal().into()))
-        } else {
-            passfile::find(config, self.host, user)
-        };
+        let password = self.password(user);
 
         let mut startup = tokio_postgres::Config::new();
         startup.user(user).dbname(&config.database).application_name(&config.application_name);
@@ -270,6 +264,17 @@ impl Login<'_> {
         Err(Failure { error, depends_on_tls })
     }
 
+    /// Returns the password, if there is one, or why the password file was ignored.
+    fn password(&self, user: &str) -> Result<Option<Vec<u8>>, String> {
+        if let Some(credentials) = self.credentials {
+            return Ok(Some(credentials.password.reveal().into()));
+        }
+        if let Some(password) = &self.config.password {
+            return Ok(Some(password.reveal().into()));
+        }
+        passfile::find(self.config, self.host, user)
+    }
+
     /// Reads the session's settings, and fails unless it can write.
     async fn require_writable(&self, mut connection: Connection) -> Result<Connection, StoreError> {
         // A standby rejects every query of a role whose default isolation is serializable.
@@ -290,16 +295,19 @@ impl Login<'_> {
             _ => None,
         });
         let column = |index: usize| row?.try_get(index).ok()?;
-        let (cause, remedy) = match (column(0), column(1)) {
-            (Some("f"), Some("off")) => {
-                connection.first_pid = column(2).and_then(|pid| pid.parse().ok());
-                connection.overrides = column(3).unwrap_or_default().to_owned();
-                return Ok(connection);
-            }
-            (Some("t"), _) => ("the server is a standby", "list the primary in the URL"),
-            _ => ("default_transaction_read_only is on", "use a server and a role that can write"),
-        };
+        let in_recovery = column(0);
+        let read_only = column(1);
+        if in_recovery == Some("f") && read_only == Some("off") {
+            connection.first_pid = column(2).and_then(|pid| pid.parse().ok());
+            connection.overrides = column(3).unwrap_or_default().to_owned();
+            return Ok(connection);
+        }
 
+        let (cause, remedy) = if in_recovery == Some("t") {
+            ("the server is a standby", "list the primary in the URL")
+        } else {
+            ("default_transaction_read_only is on", "use a server and a role that can write")
+        };
         connection.close().await;
         let message = format!("{} is read-only; {remedy}", self.config);
         Err(StoreError::unavailable(message).with_source(cause).reachable())

@@ -148,39 +148,61 @@ impl Connector {
 
     /// Returns the error of a search in which every address failed.
     fn combine(&self, mut failures: Vec<(&Host, StoreError)>) -> StoreError {
-        let config = &self.config;
-        let find =
-            |test: fn(&StoreError) -> bool| failures.iter().position(|(_, error)| test(error));
-        let rejected = find(error::is_rejected_login);
-        let refusal = rejected.or(find(|error| !error.is_transient()));
-        let any_is_busy = find(StoreError::is_partial).is_some();
-        let any_is_down = find(StoreError::is_transient).is_some();
-
-        // One host's refusal says nothing about another that is busy, or about one that is down if
-        // the settings have worked before.
-        let is_hopeful = any_is_busy || (any_is_down && self.has_connected.load(Ordering::Relaxed));
-        if !is_hopeful && let Some(index) = refusal {
-            return failures.swap_remove(index).1;
+        if !self.may_succeed_later(&failures)
+            && let Some(index) = find_refusal(&failures)
+        {
+            let (_, refusal) = failures.swap_remove(index);
+            return refusal;
         }
         if failures.len() == 1 {
-            return failures.swap_remove(0).1;
+            let (_, error) = failures.swap_remove(0);
+            return error;
         }
 
-        let causes: Vec<String> =
-            failures.iter().map(|(host, error)| format!("{host}: {}", cause(error))).collect();
-        let causes = causes.join("; ");
-        let error = if find(error::is_crowded).is_some() {
-            error::crowded(config, causes)
-        } else if find(StoreError::is_reachable).is_some() {
-            let message = format!("{config} has no host that accepts writes now");
-            let error = StoreError::unavailable(message).with_source(causes);
-            if any_is_busy { error.partial() } else { error.reachable() }
-        } else {
-            error::unreachable(config, causes)
-        };
-
-        if rejected.is_some() { error.login_rejected() } else { error }
+        summarise(&self.config, &failures)
     }
+
+    /// One host's refusal says nothing about another that is busy, or about one that is down if
+    /// the settings have worked before.
+    fn may_succeed_later(&self, failures: &Failures<'_>) -> bool {
+        let any_is_busy = any_error(failures, StoreError::is_partial);
+        let any_is_down = any_error(failures, StoreError::is_transient);
+        any_is_busy || (any_is_down && self.has_connected.load(Ordering::Relaxed))
+    }
+}
+
+/// The errors of one search, each with its host.
+type Failures<'c> = [(&'c Host, StoreError)];
+
+fn any_error(failures: &Failures<'_>, test: fn(&StoreError) -> bool) -> bool {
+    failures.iter().any(|(_, error)| test(error))
+}
+
+/// Returns the index of the first rejected login, or else of the first permanent error.
+fn find_refusal(failures: &Failures<'_>) -> Option<usize> {
+    let rejected = failures.iter().position(|(_, error)| error::is_rejected_login(error));
+    let permanent = failures.iter().position(|(_, error)| !error.is_transient());
+    rejected.or(permanent)
+}
+
+/// Returns one error that lists the cause of each failure.
+fn summarise(config: &Config, failures: &Failures<'_>) -> StoreError {
+    let by_host: Vec<String> =
+        failures.iter().map(|(host, error)| format!("{host}: {}", cause(error))).collect();
+    let causes = by_host.join("; ");
+
+    let summary = if any_error(failures, error::is_crowded) {
+        error::crowded(config, causes)
+    } else if any_error(failures, StoreError::is_reachable) {
+        let message = format!("{config} has no host that accepts writes now");
+        let error = StoreError::unavailable(message).with_source(causes);
+        let any_is_busy = any_error(failures, StoreError::is_partial);
+        if any_is_busy { error.partial() } else { error.reachable() }
+    } else {
+        error::unreachable(config, causes)
+    };
+
+    if any_error(failures, error::is_rejected_login) { summary.login_rejected() } else { summary }
 }
 
 fn cause(error: &StoreError) -> String {

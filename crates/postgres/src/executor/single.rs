@@ -71,18 +71,18 @@ pub(super) async fn run(
     }
 
     commit::take_warning(session);
-    let mut is_unwritten = false;
     let range = [earliest, earliest.saturating_add(slack)];
     let sent = rt::monotonic_now();
-    let written = write(session, &changes, range, &mut is_unwritten).await;
+    let attempt = write(session, &changes, range).await;
 
-    if is_unwritten {
+    if attempt.is_unwritten {
         responder.status.unclaim();
     }
-    if !matches!(written, Ok(Some(_))) {
+    let is_committed = matches!(attempt.result, Ok(Some(_)));
+    if !is_committed {
         session.note_round_trip(rt::monotonic_now().saturating_since(sent));
     }
-    let Some((row, received)) = written? else {
+    let Some((row, received)) = attempt.result? else {
         session.server_clock.forget();
         return Ok(None);
     };
@@ -114,14 +114,16 @@ fn note_server(
     Ok(())
 }
 
-/// Sends the whole transaction at once, and returns the write's result with its time of arrival.
-/// Sets `is_unwritten` if it certainly leaves the contents of the row unchanged.
-async fn write(
-    session: &Session,
-    changes: &Changes,
-    range: [StoreTime; 2],
-    is_unwritten: &mut bool,
-) -> Result<Option<(Row, Moment)>, Error> {
+/// What became of a write.
+struct Attempt {
+    /// The returned row and its time of arrival, or `None` if a condition of the write did not hold.
+    result: Result<Option<(Row, Moment)>, Error>,
+    /// Whether the contents of the row are certainly unchanged, which an error may leave unknown.
+    is_unwritten: bool,
+}
+
+/// Sends the whole transaction at once.
+async fn write(session: &Session, changes: &Changes, range: [StoreTime; 2]) -> Attempt {
     let [from, to] = range.map(rows::timestamp);
     let pid = session.prepared_in();
     let mut parameters = changes.columns();
@@ -133,15 +135,10 @@ async fn write(
         (&pid as _, Type::INT4),
     ]);
 
+    let mut is_unwritten = false;
     let write = async {
         let result = session.query(&session.settings.sql.write_one, &parameters).await;
-        *is_unwritten = match &result {
-            Ok(rows) => rows.is_empty(),
-            // Anything worse than `ERROR` ends the session, perhaps after the commit.
-            Err(error) => error
-                .as_db_error()
-                .is_some_and(|reply| reply.parsed_severity() == Some(Severity::Error)),
-        };
+        is_unwritten = had_no_effect(&result);
 
         let Some(row) = result?.pop() else { return Ok(None) };
         let backend = Backend { pid: row.try_get("pid")?, started: row.try_get("started")? };
@@ -152,7 +149,19 @@ async fn write(
     let begin = session.begin_prepared();
     let (begun, row) =
         join(session.client().batch_execute(&begin), commit::after(session, changes, write)).await;
-    begun.and(row)
+    Attempt { result: begun.and(row), is_unwritten }
+}
+
+/// Returns whether the result of a write proves that it changed nothing.
+fn had_no_effect(result: &Result<Vec<Row>, Error>) -> bool {
+    match result {
+        Ok(rows) => rows.is_empty(),
+        Err(error) => {
+            // Anything worse than `ERROR` ends the session, perhaps after the commit.
+            let severity = error.as_db_error().and_then(|reply| reply.parsed_severity());
+            severity == Some(Severity::Error)
+        }
+    }
 }
 
 /// Corrects the remaining time in an answer that was computed `lag` before the write.

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use fencelock_core::{ListenerId, LockName};
+use fencelock_core::{ListenerId, LockName, Moment};
 use fencelock_store::{Outcome, Reply, StoreError, StoreErrorKind, rt, transactional::Call};
 use futures_util::future::join3;
 use tokio_postgres::{Row, error::SqlState, types::Type};
@@ -105,15 +105,7 @@ pub(crate) async fn run(
     let on_time = batch.len();
     batch.extend(late_releases);
 
-    let mut replies = Vec::with_capacity(batch.len());
-    for job in batch.iter() {
-        if job.responder.claim(now) {
-            let answer = (job.work.apply)(&mut rows);
-            replies.push(Some(session.reply(answer, &rows)));
-        } else {
-            replies.push(None);
-        }
-    }
+    let mut replies = claim_and_apply(session, batch, &mut rows, now);
 
     // The server's time may predate a late request, whose caller would take that for a clock step.
     // Only releases may be late, because a lease must not count from before its request.
@@ -127,6 +119,25 @@ pub(crate) async fn run(
     let wakeups = rows.take_wakeups();
     notify::wake(session, &wakeups).await;
     Ok(Committed { replies, new_rows: rows.count_empty() })
+}
+
+/// Applies the jobs that are still wanted at `now`. The others get no reply.
+fn claim_and_apply(
+    session: &Session,
+    batch: &[Job<Operation>],
+    rows: &mut Rows,
+    now: Moment,
+) -> Vec<Option<Reply<Answer>>> {
+    let mut replies = Vec::with_capacity(batch.len());
+    for job in batch {
+        if job.responder.claim(now) {
+            let answer = (job.work.apply)(rows);
+            replies.push(Some(session.reply(answer, rows)));
+        } else {
+            replies.push(None);
+        }
+    }
+    replies
 }
 
 /// Applies every job to `rows` without claiming it, so the result must not be written.
@@ -189,17 +200,19 @@ async fn read(
     let sql = &session.settings.sql;
     let written: Vec<_> = scope.written.iter().map(LockName::as_bytes).collect();
     let all: Vec<_> = scope.written.union(&scope.read).map(LockName::as_bytes).collect();
-    let written = [(&written as _, Type::BYTEA_ARRAY)];
-    let all = [(&all as _, Type::BYTEA_ARRAY)];
+    let lock_parameters = [(&written as _, Type::BYTEA_ARRAY)];
+    let read_parameters = [(&all as _, Type::BYTEA_ARRAY)];
 
     let sent = rt::monotonic_now();
     let results = match access {
-        Access::Read => session.without_flush(client.query_typed(&sql.read, &all)).await,
+        Access::Read => {
+            session.without_flush(client.query_typed(&sql.read, &read_parameters)).await
+        }
         Access::Lock => {
             // The driver sends each statement when its future is first polled.
             let begin = session.begin_prepared();
-            let lock = session.execute(&sql.lock, &written);
-            let read = session.query(&sql.read, &all);
+            let lock = session.execute(&sql.lock, &lock_parameters);
+            let read = session.query(&sql.read, &read_parameters);
             let replies = join3(client.batch_execute(&begin), lock, read);
             let (begun, locked, results) = session.keeping_alive(replies).await;
             begun.and(locked).and(results).map_err(Failure::from)

@@ -3,9 +3,9 @@
 //! The worker has its own thread. On a caller's runtime, a task that blocked between the two round
 //! trips would keep rows locked against every other client and against its own renewals.
 
-use std::{collections::BTreeSet, mem, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::Cell, collections::BTreeSet, mem, rc::Rc, sync::Arc, time::Duration};
 
-use fencelock_core::Incarnation;
+use fencelock_core::{Incarnation, Moment};
 use fencelock_store::{
     Failovers, Outcome, StoreError, rt,
     transactional::{Call, Number},
@@ -162,9 +162,11 @@ impl Worker {
         let is_waiter = !self.has_held && batch.iter().any(|job| job.work.may_wait);
 
         // A release must not overtake a postponed request with its token.
-        let most = if self.postponed.is_empty() { BATCH_NAMES } else { 0 };
+        let accepts_releases = self.postponed.is_empty();
         let inbox = Arc::clone(&self.inbox);
-        let late_releases = std::iter::from_fn(|| inbox.pop_release(&scope.written)).take(most);
+        let next_release =
+            || if accepts_releases { inbox.pop_release(&scope.written) } else { None };
+        let late_releases = std::iter::from_fn(next_release).take(BATCH_NAMES);
 
         let run = async |session: &mut Session| {
             if is_waiter && session.is_crowded.is_none() {
@@ -326,32 +328,15 @@ impl Worker {
             }
         };
 
-        let committing = Rc::clone(&session.committing);
-        let round_trip = Rc::clone(&session.last_round_trip);
-        let clock = &self.inbox.settings.clock;
-        let start = clock.now();
-        let silent_since = rt::monotonic_now();
-
-        let expiry = async {
-            rt::sleep(MIN_SILENCE).await;
-            loop {
-                let phase = if committing.get().is_some() {
-                    Phase::Committing
-                } else if self.served_by.is_some() {
-                    Phase::Reusing
-                } else {
-                    Phase::Starting
-                };
-                let mut waiting = self.inbox.renewals();
-                waiting.extend(self.postponed.iter().map(Job::deadline));
-
-                let limit = patience::limit(phase, (start, clock.now()), running, &waiting)
-                    .max(patience::least(round_trip.get()));
-                if rt::monotonic_now().saturating_since(silent_since) >= limit {
-                    break;
-                }
-                rt::sleep(SILENCE_CHECK).await;
-            }
+        let watchdog = Watchdog {
+            inbox: &self.inbox,
+            running,
+            postponed: &self.postponed,
+            has_served: self.served_by.is_some(),
+            committing: Rc::clone(&session.committing),
+            round_trip: Rc::clone(&session.last_round_trip),
+            start: self.inbox.settings.clock.now(),
+            silent_since: rt::monotonic_now(),
         };
 
         let attempt = async {
@@ -360,12 +345,10 @@ impl Worker {
             }
             work(session).await
         };
-        let Some(result) = rt::first(attempt, expiry).await else {
-            let outcome =
-                if committing.get().is_some() { Outcome::Unknown } else { Outcome::NotDone };
-            return Err(Failure::Silence(self.inbox.timed_out(outcome)));
+        let Some(result) = rt::first(attempt, watchdog.expired()).await else {
+            return Err(watchdog.failure());
         };
-        let result = result?;
+        let value = result?;
 
         let server = session.incarnation.clone();
         self.inbox.note_success();
@@ -373,7 +356,7 @@ impl Worker {
         if self.postponed.is_empty() {
             self.inbox.set_activity(Activity::Working);
         }
-        Ok(result)
+        Ok(value)
     }
 
     /// Records the run of the server that completed a request, and announces a change.
@@ -449,6 +432,65 @@ impl Worker {
             self.failovers.record(self.inbox.settings.clock.now());
         }
         rt::try_spawn(session.connection.close());
+    }
+}
+
+/// Decides when the connection has been silent for too long during one attempt.
+struct Watchdog<'a> {
+    inbox: &'a Inbox,
+    running: &'a [Deadline],
+    postponed: &'a [Job<Work>],
+    /// Whether the connection has completed a request before.
+    has_served: bool,
+    committing: Rc<Cell<Option<Backend>>>,
+    round_trip: Rc<Cell<Duration>>,
+    /// The start of the attempt on the store's clock, which deadlines use.
+    start: Moment,
+    /// The same instant on the monotonic clock.
+    silent_since: Moment,
+}
+
+impl Watchdog<'_> {
+    /// Completes when the attempt should be given up.
+    async fn expired(&self) {
+        rt::sleep(MIN_SILENCE).await;
+        loop {
+            let limit = self.limit();
+            if rt::monotonic_now().saturating_since(self.silent_since) >= limit {
+                return;
+            }
+            rt::sleep(SILENCE_CHECK).await;
+        }
+    }
+
+    /// Returns how long the attempt may take, given the requests that are waiting now.
+    fn limit(&self) -> Duration {
+        let phase = self.phase();
+        let mut waiting = self.inbox.renewals();
+        waiting.extend(self.postponed.iter().map(Job::deadline));
+
+        let now = self.inbox.settings.clock.now();
+        let limit = patience::limit(phase, (self.start, now), self.running, &waiting);
+        limit.max(patience::least(self.round_trip.get()))
+    }
+
+    fn phase(&self) -> Phase {
+        if self.committing.get().is_some() {
+            Phase::Committing
+        } else if self.has_served {
+            Phase::Reusing
+        } else {
+            Phase::Starting
+        }
+    }
+
+    /// Returns the failure of an attempt that was given up.
+    fn failure(&self) -> Failure {
+        let outcome = match self.phase() {
+            Phase::Committing => Outcome::Unknown,
+            Phase::Starting | Phase::Reusing => Outcome::NotDone,
+        };
+        Failure::Silence(self.inbox.timed_out(outcome))
     }
 }
 

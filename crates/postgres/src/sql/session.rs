@@ -223,8 +223,8 @@ impl Session {
         &self,
         statement: impl Future<Output = Result<T, tokio_postgres::Error>>,
     ) -> Result<T, Failure> {
-        let begin = format!("{}; SET LOCAL synchronous_commit = off", self.begin());
-        let begin = self.client().batch_execute(&begin);
+        let begin_sql = format!("{}; SET LOCAL synchronous_commit = off", self.begin());
+        let begin = self.client().batch_execute(&begin_sql);
         let commit = self.client().batch_execute("COMMIT");
 
         // Each must be sent even if another fails, or the transaction would stay open.

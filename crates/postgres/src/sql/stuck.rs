@@ -30,6 +30,26 @@ enum Blocker {
     Inserter { tested_at: Moment },
 }
 
+impl Blocker {
+    fn is_locker(&self, transaction: &str) -> bool {
+        matches!(self, Self::Locker(locker) if locker == transaction)
+    }
+
+    fn was_tested_recently(&self, now: Moment) -> bool {
+        let Self::Inserter { tested_at } = self else { return false };
+        now.saturating_since(*tested_at) < INSERT_TEST_INTERVAL
+    }
+}
+
+/// What a check sees of a row.
+enum RowState {
+    Unlocked,
+    /// The transaction with this ID has locked the row.
+    LockedBy(String),
+    /// The row does not exist, or its insert has not committed.
+    Invisible,
+}
+
 impl StuckRows {
     pub(crate) fn contains(&self, name: &LockName) -> bool {
         self.blockers.contains_key(name)
@@ -50,32 +70,40 @@ impl StuckRows {
         // On a slow route the result is already old when it arrives, so the next check is then due.
         self.checked_at = rt::monotonic_now();
         let before = std::mem::take(&mut self.blockers);
-        let mut lockers = lockers(session, before.keys().chain(suspects)).await?;
+        let mut visible = visible_rows(session, before.keys().chain(suspects)).await?;
         let now = rt::monotonic_now();
 
         let known = before.into_iter().map(|(name, blocker)| (name, Some(blocker)));
-        let suspects = suspects.iter().map(|name| (name.clone(), None));
+        let suspected = suspects.iter().map(|name| (name.clone(), None));
         let mut untested = Vec::new();
-        for (name, blocker) in known.chain(suspects) {
-            if let Some(visible_row) = lockers.remove(name.as_bytes()) {
-                let Some(locker) = visible_row else { continue };
-                let is_stuck = match blocker {
-                    None => true,
-                    Some(Blocker::Locker(previous)) => previous == locker,
-                    Some(Blocker::Inserter { .. }) => false,
-                };
-                if is_stuck {
-                    self.blockers.insert(name, Blocker::Locker(locker));
+        for (name, previous) in known.chain(suspected) {
+            let state = visible.remove(name.as_bytes()).unwrap_or(RowState::Invisible);
+            match state {
+                RowState::Unlocked => {}
+                RowState::LockedBy(locker) => {
+                    if previous.is_none_or(|blocker| blocker.is_locker(&locker)) {
+                        self.blockers.insert(name, Blocker::Locker(locker));
+                    }
                 }
-            } else if let Some(Blocker::Inserter { tested_at }) = blocker
-                && now.saturating_since(tested_at) < INSERT_TEST_INTERVAL
-            {
-                self.blockers.insert(name, Blocker::Inserter { tested_at });
-            } else {
-                untested.push(name);
+                RowState::Invisible => match previous {
+                    Some(inserter) if inserter.was_tested_recently(now) => {
+                        self.blockers.insert(name, inserter);
+                    }
+                    _ => untested.push(name),
+                },
             }
         }
 
+        self.add_inserters(session, untested, now).await
+    }
+
+    /// Adds those of the `untested` rows that another transaction is inserting.
+    async fn add_inserters(
+        &mut self,
+        session: &Session,
+        untested: Vec<LockName>,
+        now: Moment,
+    ) -> Result<(), Failure> {
         let tests = untested.iter().map(|name| is_being_inserted(session, name));
         let results = try_join_all(tests).await?;
         for (name, is_blocked) in untested.into_iter().zip(results) {
@@ -88,15 +116,25 @@ impl StuckRows {
 }
 
 /// Returns the visible rows among `names`, each with the transaction that has locked it, if any.
-async fn lockers(
+async fn visible_rows(
     session: &Session,
     names: impl Iterator<Item = &LockName>,
-) -> Result<BTreeMap<Vec<u8>, Option<String>>, Failure> {
+) -> Result<BTreeMap<Vec<u8>, RowState>, Failure> {
     let names: Vec<_> = names.map(LockName::as_bytes).collect();
     let parameters = [(&names as _, Type::BYTEA_ARRAY)];
     let query = session.client().query_typed(&session.settings.sql.lockers, &parameters);
     let rows = session.without_flush(query).await?;
-    rows.iter().map(|row| Ok((row.try_get("name")?, row.try_get("locker")?))).collect()
+
+    let mut visible = BTreeMap::new();
+    for row in &rows {
+        let name = row.try_get("name")?;
+        let state = match row.try_get("locker")? {
+            Some(locker) => RowState::LockedBy(locker),
+            None => RowState::Unlocked,
+        };
+        visible.insert(name, state);
+    }
+    Ok(visible)
 }
 
 /// Tries to create the row, because only a conflicting insert can detect an uncommitted one.
