@@ -242,9 +242,10 @@ impl Transaction<'_> {
         let answer = rule(&mut records, &mut queues);
         queues.check()?;
 
-        // Rules never remove a record. The sweep does, after its retention period.
         for (index, (name, slot)) in slots.iter().enumerate() {
             let now_waiting = queues.waiting(index);
+
+            // Rules never remove a record, so `None` needs no delete. That is left to the sweep.
             if let Some(record) = &records[index]
                 && Some(record) != self.remembered(slot)
             {

@@ -302,14 +302,13 @@ impl Store for SqliteStore {
 
             let path = self.inner.path.clone();
             let taking = rt::blocking(move || SocketFile::take(&path));
-            match self.inner.options.clock.timeout_at(by, taking).await {
-                Some(Some(taken)) => {
-                    let (socket_file, socket) = taken?;
-                    subscriber::listen(socket_file, socket, sink)
-                }
-                Some(None) => Err(shutting_down()),
-                None => Err(self.inner.fail(Failure::Busy)),
-            }
+            let Some(finished) = self.inner.options.clock.timeout_at(by, taking).await else {
+                return Err(self.inner.fail(Failure::Busy));
+            };
+            let Some(taken) = finished else { return Err(shutting_down()) };
+
+            let (socket_file, socket) = taken?;
+            subscriber::listen(socket_file, socket, sink)
         })
     }
 

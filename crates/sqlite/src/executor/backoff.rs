@@ -12,6 +12,7 @@ pub(crate) struct Backoff {
 
 impl Backoff {
     pub(crate) const SHORTEST: Duration = Duration::from_micros(100);
+    const MAX_DOUBLINGS: u32 = 6;
 
     /// Yields or sleeps after a failed attempt.
     ///
@@ -30,8 +31,9 @@ impl Backoff {
             return;
         }
 
-        let step = self.tries / burst - 1;
-        let span = Self::SHORTEST.saturating_mul(1 << step.min(6)).min(longest);
+        let earlier_pauses = self.tries / burst - 1;
+        let factor = 1 << earlier_pauses.min(Self::MAX_DOUBLINGS);
+        let span = Self::SHORTEST.saturating_mul(factor).min(longest);
         // Sleep for 50 to 100% of the delay, so that contenders spread out.
         let jittered = span / 2 + rt::jitter(span / 2);
         rt::sleep(jittered).await;

@@ -205,13 +205,15 @@ impl Executor {
             for _ in 0..CLOSE_POLLS {
                 // A separate statement ensures that the lock is not held across the await.
                 let taken = self.try_connection().map(|mut guard| guard.take());
-                if let Some(connection) = taken {
-                    if let Some(connection) = connection {
-                        self.checkpointer.close(connection).await;
-                    }
-                    break;
+                let Some(slot) = taken else {
+                    rt::sleep(Backoff::SHORTEST).await;
+                    continue;
+                };
+
+                if let Some(connection) = slot {
+                    self.checkpointer.close(connection).await;
                 }
-                rt::sleep(Backoff::SHORTEST).await;
+                break;
             }
 
             for _ in 0..CHECKPOINT_POLLS {

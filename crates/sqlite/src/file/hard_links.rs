@@ -84,13 +84,14 @@ fn written_link(path: &Path, search: Search) -> Option<PathBuf> {
 
     let own = fs::canonicalize(path).ok()?;
     let file = FileId::at(path)?;
-    let siblings = fs::read_dir(path::folder(&own)).into_iter().flatten().flatten();
+    let entries = fs::read_dir(path::folder(&own)).into_iter().flatten();
+    let siblings = entries.filter_map(Result::ok).map(|entry| entry.path());
     let open = match search {
         Search::Folder => Vec::new(),
         Search::Processes => platform().files_of_lockers(file.inode),
     };
 
-    for wal in siblings.map(|entry| entry.path()).chain(open) {
+    for wal in siblings.chain(open) {
         let Some(link) = wal.as_os_str().as_bytes().strip_suffix(b"-wal") else { continue };
         let link = Path::new(OsStr::from_bytes(link));
         let is_written = path::is_still(link, file)

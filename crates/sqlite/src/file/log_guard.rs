@@ -12,7 +12,7 @@
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
-    fs::File,
+    fs::{File, Metadata},
     io,
     ops::Range,
     os::unix::fs::{FileExt as _, MetadataExt as _},
@@ -168,23 +168,24 @@ impl LogGuard {
 
         let shares_index = path::is_still(&self.paths.shm, log.shm);
         if let Ok(wal) = self.paths.wal.metadata() {
-            // A log is also empty after it was copied into the database.
-            let is_new = wal.created().is_ok_and(|born| wal.modified().is_ok_and(|at| at == born));
-            let is_ours = wal.ino() == log.wal.inode;
-            let is_unused = wal.len() == 0 && (shares_index || is_new);
-            if is_ours || !is_unused {
+            let is_still_ours = wal.ino() == log.wal.inode;
+            if is_still_ours || may_have_been_written(&wal, shares_index) {
                 return Ok(false);
             }
         }
 
         // A connection with another index would not notice the copy, and would keep stale pages.
-        if !shares_index
-            && let Ok(shm) = File::open(&self.paths.shm)
-            && self.find_lock(&shm, SQLITE_SHM_IN_USE)?.is_some()
-        {
+        if !shares_index && self.is_other_index_in_use()? {
             return Err(Failure::LogMissing);
         }
         Ok(true)
+    }
+
+    /// Returns whether a connection uses the `-shm` file that has replaced ours.
+    fn is_other_index_in_use(&self) -> Result<bool, Failure> {
+        let Ok(shm) = File::open(&self.paths.shm) else { return Ok(false) };
+        let lock = self.find_lock(&shm, SQLITE_SHM_IN_USE)?;
+        Ok(lock.is_some())
     }
 
     fn lock_shared(&self, file: &File, bytes: Range<i32>) -> Result<(), Failure> {
@@ -243,6 +244,22 @@ fn open(path: &Path, expected: FileId) -> Result<CloseOnFork<File>, Failure> {
     if is_expected { Ok(file) } else { Err(Failure::Busy) }
 }
 
+/// Returns whether a `-wal` file that has replaced ours may have received a commit.
+fn may_have_been_written(wal: &Metadata, shares_index: bool) -> bool {
+    if wal.len() > 0 {
+        return true;
+    }
+    if shares_index {
+        return false;
+    }
+
+    // A log is also empty after it was copied into the database.
+    match (wal.created(), wal.modified()) {
+        (Ok(created), Ok(modified)) => modified != created,
+        _ => true,
+    }
+}
+
 /// Returns whether the database's header selects WAL mode. A new, empty file has no header.
 fn has_wal_mode(database: &File) -> bool {
     const WRITE_VERSION_OFFSET: u64 = 18;
@@ -256,6 +273,8 @@ fn has_wal_mode(database: &File) -> bool {
 /// Hashes a log to a byte in [`MARKERS`]. Every version that shares a file must agree on the result.
 fn marker(log: LogId) -> i32 {
     const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    const BITS: u32 = (MARKERS.end - MARKERS.start).ilog2();
+
     let hash = (log.wal.inode.wrapping_mul(MULTIPLIER) ^ log.shm.inode).wrapping_mul(MULTIPLIER);
-    MARKERS.start + i32::try_from(hash >> 35).expect("29 bits fit")
+    MARKERS.start + i32::try_from(hash >> (u64::BITS - BITS)).expect("29 bits fit")
 }

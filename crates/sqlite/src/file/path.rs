@@ -152,10 +152,10 @@ impl FileId {
     /// Returns the store's incarnation. The creation time distinguishes this file from an earlier
     /// one with the same inode.
     pub(crate) fn incarnation(self, path: &Path) -> String {
-        let born = fs::metadata(path).and_then(|metadata| metadata.created()).ok();
-        let born = born.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
-        let born = born.unwrap_or_default().as_nanos();
-        format!("{:x}-{:x}-{born:x}", self.device, self.inode)
+        let created = fs::metadata(path).and_then(|metadata| metadata.created()).ok();
+        let since_1970 = created.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        let nanos = since_1970.unwrap_or_default().as_nanos();
+        format!("{:x}-{:x}-{nanos:x}", self.device, self.inode)
     }
 }
 

@@ -162,12 +162,7 @@ pub(crate) fn create(at: &Path) -> Result<(), Failure> {
 
     let made = initialise_new(&new);
     if made.is_ok() {
-        match fs::hard_link(&new, at) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                return Err(cannot_create(error));
-            }
-            _ => {}
-        }
+        link_unless_present(&new, at).map_err(&cannot_create)?;
     }
     remove(&new).map_err(&cannot_create)?;
     made
@@ -191,6 +186,13 @@ fn initialise_new(new: &Path) -> Result<(), Failure> {
     let sql = handle.lock()?;
     // Closing checkpoints the log and removes it.
     initialise(&sql)
+}
+
+fn link_unless_present(original: &Path, link: &Path) -> io::Result<()> {
+    match fs::hard_link(original, link) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
+    }
 }
 
 fn remove(path: &Path) -> io::Result<()> {

@@ -100,16 +100,15 @@ impl Transaction<'_> {
         waiting: u32,
         handed: &[(Token, Option<Bound>)],
     ) -> rusqlite::Result<()> {
-        let known = match before {
-            Slot::Present(lock) if lock.record.crowd.is_some() => lock.shares.as_slice(),
-            _ => {
-                if record.crowd.is_some() {
-                    // Remove shares orphaned by a deleted row or a version without shared locks.
-                    share::clear(self, name.as_bytes())?;
-                }
-                &[]
-            }
+        let loaded_shares = match before {
+            Slot::Present(lock) if lock.record.crowd.is_some() => Some(lock.shares.as_slice()),
+            _ => None,
         };
+        if loaded_shares.is_none() && record.crowd.is_some() {
+            // Remove shares orphaned by a deleted row or a version without shared locks.
+            share::clear(self, name.as_bytes())?;
+        }
+        let known = loaded_shares.unwrap_or_default();
 
         // Delete before writing, so that a release succeeds on a full file.
         share::remove_missing(self, name, known, record.crowd.as_ref())?;

@@ -8,7 +8,7 @@
 //! that a holder's process has exited: the first waiter, or a caller that would otherwise be refused.
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Kind, LockName, Mode, Queued, SharedHolders, Token,
+    AcquireRequest, Acquired, Kind, LockName, Mode, Queued, Share, SharedHolders, StoreTime, Token,
 };
 use fencelock_store::rt;
 use rusqlite::Result;
@@ -60,42 +60,48 @@ impl Transaction<'_> {
         purpose: Purpose<'_>,
     ) -> Result<bool> {
         let (Some(crowd), Some(tally)) = (&lock.record.crowd, lock.tally) else { return Ok(false) };
-        // The steps of a latch share one expiry, so an operation changes them all.
-        let has_separate_leases = matches!(lock.record.kind, Kind::Lock | Kind::Semaphore);
-        if !has_separate_leases || tally.shares <= share::MAX_SAMPLE {
+        if !is_worth_sampling(lock.record.kind, tally) {
             return Ok(false);
         }
 
-        // A file with a size limit gets no index, because renewals must not need space.
-        let needs_indexes = tally.shares >= INDEXED_FROM && !self.is_capped;
-        if needs_indexes && matches!(purpose, Purpose::Acquire(_)) {
-            share::create_indexes(self)?;
-        }
+        self.create_indexes_if_due(tally, purpose)?;
         if !matches!(purpose, Purpose::Renew) && may_reach_max_shares(crowd, tally, lock.waiting) {
             return Ok(false);
         }
 
         let Some(mut shares) = share::sample(self, name, token)? else { return Ok(false) };
-        let others = shares.iter().filter(|share| share.token != token);
-        let Some(last_end) = others.map(|share| share.end).max() else { return Ok(false) };
-        let Some(rest) = shares.iter().try_fold(tally, Tally::minus) else { return Ok(false) };
-        if shares.iter().any(|share| share.end <= self.now.lease) {
+        let Some(last_end) = last_end_of_others(&shares, token) else { return Ok(false) };
+        let Some(unsampled) = tally_without(tally, &shares) else { return Ok(false) };
+        let has_expired_share = shares.iter().any(|share| share.end <= self.now.lease);
+        if has_expired_share {
             return Ok(false);
         }
 
         if let Purpose::Acquire(request) = purpose {
             let is_holder = shares.iter().any(|share| share.token == token);
             let enters_at_once = lock.waiting == 0 && has_room(crowd, tally, &request.mode);
-            if !is_holder && !enters_at_once && !self.waits_behind_another(name, lock, request)? {
+            let is_decided =
+                is_holder || enters_at_once || self.waits_behind_another(name, lock, request)?;
+            if !is_decided {
                 return Ok(false);
             }
         }
 
-        let unloaded = Unloaded { stand_in: rt::fresh_token(), tally: rest, end: lock.record.end };
+        let unloaded =
+            Unloaded { stand_in: rt::fresh_token(), tally: unsampled, end: lock.record.end };
         shares.push(unloaded.to_share(last_end));
         lock.unloaded = Some(unloaded);
         lock.set_shares(shares, self.now);
         Ok(true)
+    }
+
+    fn create_indexes_if_due(&self, tally: Tally, purpose: Purpose<'_>) -> Result<()> {
+        // A file with a size limit gets no index, because renewals must not need space.
+        let needs_indexes = tally.shares >= INDEXED_FROM && !self.is_capped;
+        if needs_indexes && matches!(purpose, Purpose::Acquire(_)) {
+            share::create_indexes(self)?;
+        }
+        Ok(())
     }
 
     fn waits_behind_another(
@@ -124,6 +130,25 @@ pub(crate) fn count_unloaded(answer: &mut Acquired, slots: &[(&LockName, Slot)])
     {
         sharing.holders = (sharing.holders + unloaded.tally.shares).saturating_sub(1);
     }
+}
+
+fn is_worth_sampling(kind: Kind, tally: Tally) -> bool {
+    // The steps of a latch share one expiry, so an operation changes them all.
+    let has_separate_leases = matches!(kind, Kind::Lock | Kind::Semaphore);
+    has_separate_leases && tally.shares > share::MAX_SAMPLE
+}
+
+/// Returns the latest expiry among the shares that do not belong to `token`.
+fn last_end_of_others(shares: &[Share], token: Token) -> Option<StoreTime> {
+    shares.iter().filter(|share| share.token != token).map(|share| share.end).max()
+}
+
+/// Subtracts `shares` from `tally`. Returns `None` if the tally is too small to include them.
+fn tally_without(mut tally: Tally, shares: &[Share]) -> Option<Tally> {
+    for share in shares {
+        tally = tally.minus(share)?;
+    }
+    Some(tally)
 }
 
 /// The rules count shares to enforce the maximum, so they must see all of them near it.

@@ -155,15 +155,25 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
         Ok(stored.place.is_some())
     }
 
+    /// Returns the row number and position of a token's entry, and uses up the last lookup.
+    fn locate(&mut self, index: usize, token: Token) -> Result<Option<(i64, u32)>> {
+        let last_lookup = self.queues[index].found.take();
+        if let Some((looked_up, location)) = last_lookup
+            && looked_up == token
+        {
+            return Ok(location);
+        }
+        if self.queues[index].waiting == 0 {
+            return Ok(None);
+        }
+
+        self.find(index, token)?;
+        let lookup = self.queues[index].found.take();
+        Ok(lookup.and_then(|(_, location)| location))
+    }
+
     fn write(&mut self, index: usize, place: &QueueEntry) -> Result<u32> {
-        let known = match self.queues[index].found.take() {
-            Some((token, known)) if token == place.token => known,
-            _ if self.queues[index].waiting == 0 => None,
-            _ => {
-                self.find(index, place.token)?;
-                self.queues[index].found.take().and_then(|(_, known)| known)
-            }
-        };
+        let known = self.locate(index, place.token)?;
 
         let queue = &mut self.queues[index];
         if let Some((number, position)) = known {

@@ -16,7 +16,8 @@ use crate::{
     tables::{
         mode::{mode, mode_column},
         row::{
-            Bound, blob, bound, fencing_token, integer, listener, listener_column, time, to_column,
+            Bound, blob, bound, fencing_token, flag, integer, listener, listener_column,
+            nullable_blob, time, to_column, unsigned,
         },
         transaction::Transaction,
     },
@@ -28,6 +29,29 @@ macro_rules! columns {
         "token, is_set, barging, listener, seen_us, wall_seen_us, boot_id, time_namespace, \
          live_us, claim_ms, retain_ms, floor, reserve, metadata, processes, pid_namespace, mode"
     };
+}
+
+/// The index of each column in `columns!`.
+mod column {
+    pub(super) const TOKEN: usize = 0;
+    pub(super) const IS_SET: usize = 1;
+    pub(super) const BARGING: usize = 2;
+    pub(super) const LISTENER: usize = 3;
+    pub(super) const SEEN_US: usize = 4;
+    pub(super) const WALL_SEEN_US: usize = 5;
+    pub(super) const BOOT_ID: usize = 6;
+    pub(super) const TIME_NAMESPACE: usize = 7;
+    pub(super) const LIVE_US: usize = 8;
+    pub(super) const CLAIM_MS: usize = 9;
+    pub(super) const RETAIN_MS: usize = 10;
+    pub(super) const FLOOR: usize = 11;
+    pub(super) const RESERVE: usize = 12;
+    pub(super) const METADATA: usize = 13;
+    pub(super) const PROCESSES: usize = 14;
+    pub(super) const PID_NAMESPACE: usize = 15;
+    pub(super) const MODE: usize = 16;
+    /// Queries select this after the others.
+    pub(super) const NUMBER: usize = 17;
 }
 
 const FIRST: &str =
@@ -218,7 +242,7 @@ pub(crate) fn clear_queue(
 
 impl Stored {
     fn of(row: &SqlRow<'_>, transaction: &Transaction<'_>) -> rusqlite::Result<Self> {
-        let number = row.get(17)?;
+        let number = row.get(column::NUMBER)?;
         let Some((place, bound)) = read(row, transaction.here, transaction.now) else {
             return Ok(Self { number, place: None, bound: None, listener: None });
         };
@@ -236,39 +260,38 @@ fn read(
     here: &Surroundings,
     now: StoreNow,
 ) -> Option<(QueueEntry, Option<Bound>)> {
-    if blob(row, 6)?? != here.boot.as_slice() {
+    if blob(row, column::BOOT_ID)? != here.boot.as_slice() {
         return None;
     }
 
-    let same_clock = integer(row, 7)?? == to_column(here.time_namespace);
+    let same_clock = integer(row, column::TIME_NAMESPACE)? == to_column(here.time_namespace);
     let seen = if same_clock {
-        time(row, 4)?
+        time(row, column::SEEN_US)?
     } else {
-        let ago = now.wall.saturating_since(time(row, 5)?);
+        let ago = now.wall.saturating_since(time(row, column::WALL_SEEN_US)?);
         minus(now.lease, ago)
     };
 
-    let mut bound = bound(row, 14, 15)?;
+    let mut bound = bound(row, column::PROCESSES, column::PID_NAMESPACE)?;
     if !same_clock {
         // Process start times are relative to the reader's time namespace.
         bound = None;
     }
 
-    let unsigned = |index| u64::try_from(integer(row, index)??).ok();
     let place = QueueEntry {
-        token: Token::from_bytes(blob(row, 0)??.try_into().ok()?),
-        is_set: integer(row, 1)?? != 0,
-        barging: integer(row, 2)?? != 0,
-        listener: listener(row, 3)?,
+        token: Token::from_bytes(blob(row, column::TOKEN)?.try_into().ok()?),
+        is_set: flag(row, column::IS_SET)?,
+        barging: flag(row, column::BARGING)?,
+        listener: listener(row, column::LISTENER)?,
         seen,
-        live: Duration::from_micros(unsigned(8)?),
-        claim: Ttl::from_millis(unsigned(9)?).ok()?,
-        retain: Retain::new(Duration::from_millis(unsigned(10)?)),
-        metadata: Metadata::new(blob(row, 13)??).ok()?,
+        live: Duration::from_micros(unsigned(row, column::LIVE_US)?),
+        claim: Ttl::from_millis(unsigned(row, column::CLAIM_MS)?).ok()?,
+        retain: Retain::new(Duration::from_millis(unsigned(row, column::RETAIN_MS)?)),
+        metadata: Metadata::new(blob(row, column::METADATA)?).ok()?,
         binding: bound.as_ref().map_or(Binding::Unbound, Bound::binding),
-        floor: fencing_token(row, 11)?,
-        reserve: u32::try_from(unsigned(12)?).ok()?,
-        mode: mode(blob(row, 16)?)?,
+        floor: fencing_token(row, column::FLOOR)?,
+        reserve: u32::try_from(unsigned(row, column::RESERVE)?).ok()?,
+        mode: mode(nullable_blob(row, column::MODE)?)?,
     };
     Some((place, bound))
 }

@@ -43,6 +43,29 @@ pub(crate) use columns;
 /// The index of `name` in queries that select it after these columns.
 pub(crate) const NAME: usize = 19;
 
+/// The index of each column in `columns!`.
+mod column {
+    pub(super) const KIND: usize = 0;
+    pub(super) const HELD: usize = 1;
+    pub(super) const TOKEN: usize = 2;
+    pub(super) const FENCING_TOKEN: usize = 3;
+    pub(super) const FENCE_BY_TOKEN: usize = 4;
+    pub(super) const END_US: usize = 5;
+    pub(super) const WALL_END_US: usize = 6;
+    pub(super) const BOOT_ID: usize = 7;
+    pub(super) const TIME_NAMESPACE: usize = 8;
+    pub(super) const FORGET_AT_US: usize = 9;
+    pub(super) const METADATA: usize = 10;
+    pub(super) const PROCESSES: usize = 11;
+    pub(super) const PID_NAMESPACE: usize = 12;
+    pub(super) const FIRST_FENCE: usize = 13;
+    pub(super) const LISTENER: usize = 14;
+    pub(super) const REVOKED: usize = 15;
+    pub(super) const UNATTENDED: usize = 16;
+    pub(super) const WAITING: usize = 17;
+    pub(super) const CROWD: usize = 18;
+}
+
 /// The table's contents for one name.
 // A transaction creates only a few of these.
 #[allow(clippy::large_enum_variant)]
@@ -174,18 +197,18 @@ struct Stored<'r> {
 
 impl<'r> Stored<'r> {
     fn read(row: &'r SqlRow<'_>) -> Option<Self> {
-        let token = match blob(row, 2)? {
+        let token = match nullable_blob(row, column::TOKEN)? {
             None => None,
             Some(bytes) => Some(Token::from_bytes(bytes.try_into().ok()?)),
         };
-        let state = match integer(row, 1)?? {
+        let state = match integer(row, column::HELD)? {
             FREE => RecordState::Free,
             RESERVED => RecordState::Reserved,
             SHARED => RecordState::Shared,
             _ => RecordState::Held,
         };
-        let kind: &str = row.get_ref(0).ok()?.as_str().ok()?;
-        let (crowd, tally) = match blob(row, 18)? {
+        let kind: &str = row.get_ref(column::KIND).ok()?.as_str().ok()?;
+        let (crowd, tally) = match nullable_blob(row, column::CROWD)? {
             None => (None, None),
             Some(bytes) => {
                 let (crowd, tally) = mode::crowd(bytes)?;
@@ -197,18 +220,20 @@ impl<'r> Stored<'r> {
             kind: parse_kind(kind).unwrap_or_default(),
             state,
             token,
-            fencing_token: fencing_token(row, 3)?,
-            fence_by_token: integer(row, 4)?? != 0,
-            first_fence: fencing_token(row, 13)?,
-            listener: listener(row, 14)?,
-            revoked: integer(row, 15)?? != 0,
-            unattended: integer(row, 16)?? != 0,
-            end: time(row, 5)?,
-            forget_at: time(row, 9)?,
-            metadata: Metadata::new(blob(row, 10)??).ok()?,
+            fencing_token: fencing_token(row, column::FENCING_TOKEN)?,
+            fence_by_token: flag(row, column::FENCE_BY_TOKEN)?,
+            first_fence: fencing_token(row, column::FIRST_FENCE)?,
+            listener: listener(row, column::LISTENER)?,
+            revoked: flag(row, column::REVOKED)?,
+            unattended: flag(row, column::UNATTENDED)?,
+            end: time(row, column::END_US)?,
+            forget_at: time(row, column::FORGET_AT_US)?,
+            metadata: Metadata::new(blob(row, column::METADATA)?).ok()?,
             crowd,
         };
+
         match state {
+            // `save_row` writes these fields of a free lock only as padding.
             RecordState::Free => {
                 record.first_fence = None;
                 record.listener = None;
@@ -221,11 +246,11 @@ impl<'r> Stored<'r> {
         Some(Self {
             kind,
             record,
-            wall_end: time(row, 6)?,
-            boot: blob(row, 7)??,
-            time_namespace: integer(row, 8)??,
-            bound: bound(row, 11, 12)?,
-            waiting: u32::try_from(integer(row, 17)??).ok()?,
+            wall_end: time(row, column::WALL_END_US)?,
+            boot: blob(row, column::BOOT_ID)?,
+            time_namespace: integer(row, column::TIME_NAMESPACE)?,
+            bound: bound(row, column::PROCESSES, column::PID_NAMESPACE)?,
+            waiting: u32::try_from(integer(row, column::WAITING)?).ok()?,
             tally,
         })
     }
@@ -271,17 +296,17 @@ pub(crate) fn state_column(state: RecordState) -> i64 {
 /// Reads a lease's binding from its two columns.
 pub(crate) fn bound(
     row: &SqlRow<'_>,
-    processes: usize,
-    pid_namespace: usize,
+    processes_index: usize,
+    namespace_index: usize,
 ) -> Option<Option<Bound>> {
-    let pid_namespace = integer(row, pid_namespace)?;
-    let processes = blob(row, processes)?.map(<[u8]>::to_vec);
+    let pid_namespace = nullable_integer(row, namespace_index)?;
+    let processes = nullable_blob(row, processes_index)?.map(<[u8]>::to_vec);
     Some(processes.map(|processes| Bound { processes, pid_namespace }))
 }
 
 /// Reads a nullable fencing token.
 pub(crate) fn fencing_token(row: &SqlRow<'_>, index: usize) -> Option<Option<FencingToken>> {
-    let Some(number) = integer(row, index)? else { return Some(None) };
+    let Some(number) = nullable_integer(row, index)? else { return Some(None) };
     let number = u64::try_from(number).ok()?;
     let token = FencingToken::new(number).ok()?;
     Some(Some(token))
@@ -289,7 +314,7 @@ pub(crate) fn fencing_token(row: &SqlRow<'_>, index: usize) -> Option<Option<Fen
 
 /// Reads a nullable listener ID, reinterpreting the signed column as unsigned.
 pub(crate) fn listener(row: &SqlRow<'_>, index: usize) -> Option<Option<ListenerId>> {
-    Some(integer(row, index)?.map(|bits| ListenerId::from_u64(bits.cast_unsigned())))
+    Some(nullable_integer(row, index)?.map(|bits| ListenerId::from_u64(bits.cast_unsigned())))
 }
 
 pub(crate) fn listener_column(listener: ListenerId) -> i64 {
@@ -297,7 +322,7 @@ pub(crate) fn listener_column(listener: ListenerId) -> i64 {
 }
 
 /// Reads a nullable blob. The outer `None` means a wrong type, and the inner one means NULL.
-pub(crate) fn blob<'r>(row: &'r SqlRow<'_>, index: usize) -> Option<Option<&'r [u8]>> {
+pub(crate) fn nullable_blob<'r>(row: &'r SqlRow<'_>, index: usize) -> Option<Option<&'r [u8]>> {
     match row.get_ref(index).ok()? {
         ValueRef::Blob(bytes) => Some(Some(bytes)),
         ValueRef::Null => Some(None),
@@ -305,7 +330,7 @@ pub(crate) fn blob<'r>(row: &'r SqlRow<'_>, index: usize) -> Option<Option<&'r [
     }
 }
 
-pub(crate) fn integer(row: &SqlRow<'_>, index: usize) -> Option<Option<i64>> {
+fn nullable_integer(row: &SqlRow<'_>, index: usize) -> Option<Option<i64>> {
     match row.get_ref(index).ok()? {
         ValueRef::Integer(number) => Some(Some(number)),
         ValueRef::Null => Some(None),
@@ -313,9 +338,26 @@ pub(crate) fn integer(row: &SqlRow<'_>, index: usize) -> Option<Option<i64>> {
     }
 }
 
+/// Reads a blob that must not be NULL.
+pub(crate) fn blob<'r>(row: &'r SqlRow<'_>, index: usize) -> Option<&'r [u8]> {
+    nullable_blob(row, index).flatten()
+}
+
+/// Reads an integer that must not be NULL.
+pub(crate) fn integer(row: &SqlRow<'_>, index: usize) -> Option<i64> {
+    nullable_integer(row, index).flatten()
+}
+
+pub(crate) fn unsigned(row: &SqlRow<'_>, index: usize) -> Option<u64> {
+    u64::try_from(integer(row, index)?).ok()
+}
+
+pub(crate) fn flag(row: &SqlRow<'_>, index: usize) -> Option<bool> {
+    integer(row, index).map(|number| number != 0)
+}
+
 pub(crate) fn time(row: &SqlRow<'_>, index: usize) -> Option<StoreTime> {
-    let micros = u64::try_from(integer(row, index)??).ok()?;
-    Some(StoreTime::from_micros(micros))
+    unsigned(row, index).map(StoreTime::from_micros)
 }
 
 /// Converts to a SQLite integer, saturating at `i64::MAX`.

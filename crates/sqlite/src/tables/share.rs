@@ -14,7 +14,8 @@ use crate::{
     boot_identity::Surroundings,
     tables::{
         row::{
-            Bound, blob, bound, fencing_token, integer, listener, listener_column, time, to_column,
+            Bound, blob, bound, fencing_token, flag, integer, listener, listener_column, time,
+            to_column,
         },
         transaction::Transaction,
     },
@@ -26,6 +27,23 @@ macro_rules! columns {
         "token, fencing_token, weight, end_us, wall_end_us, boot_id, time_namespace, listener, \
          revoked, unattended, metadata, processes, pid_namespace"
     };
+}
+
+/// The index of each column in `columns!`.
+mod column {
+    pub(super) const TOKEN: usize = 0;
+    pub(super) const FENCING_TOKEN: usize = 1;
+    pub(super) const WEIGHT: usize = 2;
+    pub(super) const END_US: usize = 3;
+    pub(super) const WALL_END_US: usize = 4;
+    pub(super) const BOOT_ID: usize = 5;
+    pub(super) const TIME_NAMESPACE: usize = 6;
+    pub(super) const LISTENER: usize = 7;
+    pub(super) const REVOKED: usize = 8;
+    pub(super) const UNATTENDED: usize = 9;
+    pub(super) const METADATA: usize = 10;
+    pub(super) const PROCESSES: usize = 11;
+    pub(super) const PID_NAMESPACE: usize = 12;
 }
 
 const ALL: &str = concat!("SELECT ", columns!(), " FROM share WHERE name = ?1 ORDER BY number");
@@ -231,16 +249,16 @@ fn read(
     now: StoreNow,
     is_gone: &mut impl FnMut(&Bound) -> bool,
 ) -> Option<Share> {
-    let written_here = blob(row, 5)?? == here.boot.as_slice()
-        && integer(row, 6)?? == to_column(here.time_namespace);
-    let wall_end: StoreTime = time(row, 4)?;
+    let written_here = blob(row, column::BOOT_ID)? == here.boot.as_slice()
+        && integer(row, column::TIME_NAMESPACE)? == to_column(here.time_namespace);
+    let wall_end: StoreTime = time(row, column::WALL_END_US)?;
     let mut end = if written_here {
-        time(row, 3)?
+        time(row, column::END_US)?
     } else {
         now.lease.saturating_add(wall_end.saturating_since(now.wall))
     };
 
-    let mut bound = bound(row, 11, 12)?;
+    let mut bound = bound(row, column::PROCESSES, column::PID_NAMESPACE)?;
     if !written_here {
         // Process IDs from another boot or time namespace are not valid here.
         bound = None;
@@ -250,14 +268,14 @@ fn read(
     }
 
     Some(Share {
-        token: Token::from_bytes(blob(row, 0)??.try_into().ok()?),
-        fencing_token: fencing_token(row, 1)?,
-        weight: u32::try_from(integer(row, 2)??).ok()?,
+        token: Token::from_bytes(blob(row, column::TOKEN)?.try_into().ok()?),
+        fencing_token: fencing_token(row, column::FENCING_TOKEN)?,
+        weight: u32::try_from(integer(row, column::WEIGHT)?).ok()?,
         end,
-        listener: listener(row, 7)?,
-        revoked: integer(row, 8)?? != 0,
-        unattended: integer(row, 9)?? != 0,
-        metadata: Metadata::new(blob(row, 10)??).ok()?,
+        listener: listener(row, column::LISTENER)?,
+        revoked: flag(row, column::REVOKED)?,
+        unattended: flag(row, column::UNATTENDED)?,
+        metadata: Metadata::new(blob(row, column::METADATA)?).ok()?,
         binding: bound.as_ref().map_or(Binding::Unbound, Bound::binding),
     })
 }

@@ -162,11 +162,11 @@ impl Watch {
             let mut ready = self.0.readable().await?;
             let read = |notices: &rt::net::AsyncFd<OwnedFd>| {
                 let mut buffer = [MaybeUninit::<u8>::uninit(); 1024];
-                let (read, _) = rustix::io::read(notices.get_ref(), &mut buffer)?;
-                Ok(read.len())
+                let (filled, _) = rustix::io::read(notices.get_ref(), &mut buffer)?;
+                Ok(filled.len())
             };
-            if let Ok(read) = ready.try_io(read) {
-                return read.map(|_| ());
+            if let Ok(result) = ready.try_io(read) {
+                return result.map(|_| ());
             }
         }
     }

@@ -20,7 +20,7 @@ use std::{
 
 use fencelock_core::ListenerId;
 use fencelock_store::{Outcome, StoreError, StoreErrorKind, fork::CloseOnFork, rt};
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Mode, OFlags, RawMode};
 
 use crate::{
     file::path::{self, FileId},
@@ -28,6 +28,10 @@ use crate::{
 };
 
 const SUFFIX: &str = ".wake";
+
+const GROUP_READ_WRITE: u32 = 0o060;
+const GROUP_ACCESS: RawMode = 0o070;
+const OTHERS_ACCESS: RawMode = 0o007;
 
 /// The result of connecting to a listener's socket.
 #[derive(Debug)]
@@ -139,23 +143,12 @@ impl Drop for SocketFile {
 fn take(database: &Path) -> io::Result<(SocketFile, CloseOnFork<UnixDatagram>)> {
     let wanted = locate(database)?;
     let owner = fs::metadata(database)?;
-    let is_new = match fs::DirBuilder::new().mode(0o700).create(&wanted) {
-        Ok(()) => true,
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
-        Err(error) => return Err(error),
-    };
-    let folder = open(&wanted)?;
-
-    let is_shared = owner.mode() & 0o060 == 0o060;
+    let is_shared = owner.mode() & GROUP_READ_WRITE == GROUP_READ_WRITE;
     // Files that root creates belong to the database's owner.
     let acts_for_owner = rustix::process::geteuid().is_root() && owner.uid() != 0;
     let user = if acts_for_owner { Some(owner.uid()) } else { None };
-    if is_new {
-        let has_group = fchown(&folder.fd, user, Some(owner.gid())).is_ok();
-        let mode = if is_shared && has_group { 0o2770 } else { 0o700 };
-        rustix::fs::fchmod(&folder.fd, Mode::from_raw_mode(mode))?;
-    }
 
+    let folder = open_or_create(&wanted, user, owner.gid(), is_shared)?;
     check_access(&folder, &owner, is_shared)?;
     remove_stale_sockets(&folder, &wanted);
 
@@ -179,14 +172,34 @@ fn take(database: &Path) -> io::Result<(SocketFile, CloseOnFork<UnixDatagram>)> 
     Ok((socket_file, socket))
 }
 
+/// Opens the folder. A new one is given to `user` and `group`, and is private unless `is_shared`.
+fn open_or_create(
+    path: &Path,
+    user: Option<u32>,
+    group: u32,
+    is_shared: bool,
+) -> io::Result<OpenFolder> {
+    match fs::DirBuilder::new().mode(0o700).create(path) {
+        Ok(()) => {}
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return open(path),
+        Err(error) => return Err(error),
+    }
+
+    let folder = open(path)?;
+    let has_group = fchown(&folder.fd, user, Some(group)).is_ok();
+    let mode = if is_shared && has_group { 0o2770 } else { 0o700 };
+    rustix::fs::fchmod(&folder.fd, Mode::from_raw_mode(mode))?;
+    Ok(folder)
+}
+
 /// Refuses a folder in which users without access to the database could remove or forge sockets.
 fn check_access(folder: &OpenFolder, database: &fs::Metadata, is_shared: bool) -> io::Result<()> {
     let stat = rustix::fs::fstat(&folder.fd)?;
     let is_safe = if is_shared && stat.st_gid == database.gid() {
-        stat.st_mode & 0o007 == 0
+        stat.st_mode & OTHERS_ACCESS == 0
     } else {
         let owners = [rustix::process::geteuid().as_raw(), database.uid()];
-        owners.contains(&stat.st_uid) && stat.st_mode & 0o077 == 0
+        owners.contains(&stat.st_uid) && stat.st_mode & (GROUP_ACCESS | OTHERS_ACCESS) == 0
     };
 
     if !is_safe {
