@@ -376,7 +376,7 @@ impl QueueStorage for TableQueues<'_> {
 
         if let Some(position) = known {
             line[position] = place;
-            u32::try_from(position + 1).unwrap_or(1)
+            u32::try_from(position + 1).unwrap_or(u32::MAX)
         } else {
             line.push_back(place);
             length(line)

@@ -73,20 +73,18 @@ impl Token {
         }
 
         let mut bits = 0u32;
-        let mut count = 0;
-        let mut at = 0;
+        let mut pending_bits = 0;
+        let mut filled = 0;
         let mut bytes = [0; Self::BYTES];
         for character in text.bytes() {
-            let sextet = BASE64URL.iter().position(|known| *known == character);
-            let sextet = sextet.and_then(|sextet| u32::try_from(sextet).ok());
-            bits = bits << 6 | sextet.ok_or(ParseTokenError)?;
-            count += 6;
+            bits = bits << 6 | sextet(character)?;
+            pending_bits += 6;
 
-            if count >= 8 {
-                count -= 8;
-                let [.., byte] = (bits >> count).to_be_bytes();
-                *bytes.get_mut(at).ok_or(ParseTokenError)? = byte;
-                at += 1;
+            if pending_bits >= 8 {
+                pending_bits -= 8;
+                let [.., byte] = (bits >> pending_bits).to_be_bytes();
+                *bytes.get_mut(filled).ok_or(ParseTokenError)? = byte;
+                filled += 1;
             }
         }
 
@@ -117,6 +115,12 @@ impl Token {
 
 const BASE64URL_CHARACTERS: usize = 22;
 const BASE64URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+
+/// Returns the six bits that a base64 character stands for.
+fn sextet(character: u8) -> Result<u32, ParseTokenError> {
+    let index = BASE64URL.iter().position(|known| *known == character).ok_or(ParseTokenError)?;
+    u32::try_from(index).map_err(|_| ParseTokenError)
+}
 
 fn digit(character: u8) -> Result<u8, ParseTokenError> {
     match character {

@@ -31,8 +31,8 @@ impl Rules {
 
         for record in records.iter_mut().flatten() {
             if record.state == RecordState::Shared {
-                let (left, asked) = share::prolong(record, request, end, now);
-                revoked |= asked;
+                let (left, is_share_revoked) = share::prolong(record, request, end, now);
+                revoked |= is_share_revoked;
                 remaining = remaining.min(left);
                 continue;
             }
@@ -250,6 +250,7 @@ fn blocks_heal(slot: &Option<Record>, token: Token, mode: Option<&Mode>, now: St
 fn heal_alone(slot: &mut Option<Record>, request: &HealRequest, now: StoreNow) {
     let previous = slot.as_ref().and_then(|record| record.fencing_token);
     let fencing_token = previous.max(request.fencing_token);
+    let raises_fence = fencing_token != previous;
     let written_before = slot
         .as_ref()
         .is_some_and(|record| record.token == Some(request.token) && record.fence_by_token);
@@ -260,7 +261,7 @@ fn heal_alone(slot: &mut Option<Record>, request: &HealRequest, now: StoreNow) {
         state: RecordState::Held,
         token: Some(request.token),
         fencing_token,
-        fence_by_token: request.fencing_token > previous || written_before,
+        fence_by_token: raises_fence || written_before,
         first_fence: fencing_token,
         listener: None,
         revoked: false,

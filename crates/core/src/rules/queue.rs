@@ -51,9 +51,9 @@ impl Rules {
                 return;
             }
 
-            let is_over =
+            let is_open_latch =
                 matches!(place.mode, Mode::Opening { .. }) && fits(slot, &place.mode, now);
-            if is_over || is_refused_by_limit(slot, &place.mode) {
+            if is_open_latch || is_refused_by_limit(slot, &place.mode) {
                 // The waiter must poll, because the latch is open or its request is now refused.
                 let _ = lines.offer(index, &place, Wakeup::Turn(place.token));
                 lines.remove(index, place.token);
@@ -166,15 +166,15 @@ impl Rules {
         now: StoreNow,
     ) {
         let token = place.token;
-        let keeps = keeps && comes_from_another_name(records, lines, index, token, now);
+        let reserves_earlier = keeps && comes_from_another_name(records, lines, index, token, now);
 
         for (other, slot) in records.iter_mut().enumerate() {
             if other == index {
                 continue;
             }
 
-            let mut left = lines.remove(other, token);
-            if keeps && other < index {
+            let mut has_left = lines.remove(other, token);
+            if reserves_earlier && other < index {
                 let is_live = slot.as_ref().is_some_and(|record| record.is_live(now));
                 if !is_live {
                     let previous = slot.as_ref().and_then(|record| record.fencing_token);
@@ -190,9 +190,9 @@ impl Rules {
                 // Clear the token so that it is not retired. The set will retry with it.
                 record.state = RecordState::Free;
                 record.token = Some(Token::from_bytes([0; Token::BYTES]));
-                left = true;
+                has_left = true;
             }
-            if left {
+            if has_left {
                 // The set may have been at the head of the queue for an expired lease.
                 self.pass_on(slot, lines, other, None, now);
             }
@@ -338,7 +338,8 @@ pub(super) fn announce_nearer(
         return;
     }
 
-    if before > Some(record.end)
+    let ends_sooner = before.is_some_and(|before| before > record.end);
+    if ends_sooner
         && let Some(first) = lines.first(index)
         && first.mode.is_exclusive()
     {

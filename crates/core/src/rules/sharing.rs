@@ -255,36 +255,40 @@ impl Rules {
             }
         }
 
-        let opened = slot.as_ref().is_some_and(|record| {
-            record.is_live(now) && record.crowd.as_ref().is_some_and(SharedHolders::is_full)
-        });
-        match &request.mode {
-            Mode::Opening { .. } | Mode::CountDown { .. } if opened => {
-                lines.remove(0, request.token);
-                let fence = slot.as_ref().and_then(|record| record.fencing_token);
-                let fence = fence.map_or(Fence::None, Fence::Token);
-                let ttl = request.ttl.as_duration();
-                return Acquired::Granted(Grant::new(fence, ttl, Novelty::Fresh));
-            }
-            Mode::Meeting { parties } => {
-                // Check before dequeuing the other parties, so that a refusal leaves them queued.
-                let has_fence = self.fence(alone(slot), request.floor, None, now).is_some();
-                if has_fence && let Some(others) = met(lines, request, *parties, now) {
-                    return self.meet(slot, lines, request, others, now);
-                }
-            }
-            _ => {}
+        let is_latch = matches!(request.mode, Mode::Opening { .. } | Mode::CountDown { .. });
+        if is_latch && is_open(slot, now) {
+            return pass_open_latch(slot, lines, request);
         }
 
+        if let Mode::Meeting { parties } = request.mode {
+            // Check before dequeuing the other parties, so that a refusal leaves them queued.
+            let has_fence = self.fence(alone(slot), request.floor, None, now).is_some();
+            if has_fence && let Some(others) = met(lines, request, parties, now) {
+                return self.meet(slot, lines, request, others, now);
+            }
+        }
+
+        self.enter_or_wait(slot, lines, request, now)
+    }
+
+    /// Grants a share if it fits and no waiter comes first. Otherwise treats the name as busy.
+    fn enter_or_wait(
+        &self,
+        slot: &mut Option<Record>,
+        lines: &mut dyn QueueStorage,
+        request: &AcquireRequest,
+        now: StoreNow,
+    ) -> Acquired {
         let crowd = slot.as_ref().and_then(|record| record.crowd.as_ref());
         let is_crowded = crowd.is_some_and(|crowd| crowd.shares.len() >= SharedHolders::MAX_SHARES);
         if is_crowded && request.place.is_none() {
             return Acquired::Refused(Refusal::CrowdFull);
         }
 
-        let reenters = shared_fence(slot, &request.mode).is_some()
+        // A re-entrant hold and a latch's step do not yield to waiters.
+        let skips_queue = shared_fence(slot, &request.mode).is_some()
             || matches!(request.mode, Mode::CountDown { .. });
-        if fits(slot, &request.mode, now) && (reenters || is_next(lines, request, now)) {
+        if fits(slot, &request.mode, now) && (skips_queue || is_next(lines, request, now)) {
             return self.enter(slot, lines, request, now);
         }
 
@@ -391,6 +395,25 @@ impl Rules {
     }
 }
 
+/// Returns whether a latch has all of its steps.
+fn is_open(slot: &Option<Record>, now: StoreNow) -> bool {
+    let Some(record) = slot else { return false };
+    record.is_live(now) && record.crowd.as_ref().is_some_and(SharedHolders::is_full)
+}
+
+/// Grants a request for an open latch, without adding a share.
+fn pass_open_latch(
+    slot: &Option<Record>,
+    lines: &mut dyn QueueStorage,
+    request: &AcquireRequest,
+) -> Acquired {
+    lines.remove(0, request.token);
+
+    let fencing_token = slot.as_ref().and_then(|record| record.fencing_token);
+    let fence = fencing_token.map_or(Fence::None, Fence::Token);
+    Acquired::Granted(Grant::new(fence, request.ttl.as_duration(), Novelty::Fresh))
+}
+
 /// Returns whether the caller may proceed without yielding to an earlier waiter.
 fn is_next(lines: &mut dyn QueueStorage, request: &AcquireRequest, now: StoreNow) -> bool {
     if request.barging {
@@ -425,8 +448,8 @@ fn met(
     let is_party = |place: &QueueEntry| {
         place.token != request.token && !place.is_expired(now.lease) && place.mode.kind() == kind
     };
-    let parties: Vec<_> = lines.all(0).into_iter().filter(is_party).take(needed).collect();
-    if parties.len() >= needed { Some(parties) } else { None }
+    let arrived: Vec<_> = lines.all(0).into_iter().filter(is_party).take(needed).collect();
+    if arrived.len() >= needed { Some(arrived) } else { None }
 }
 
 fn alone(slot: &mut Option<Record>) -> &mut [Option<Record>] {
