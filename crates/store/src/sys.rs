@@ -14,14 +14,12 @@
 pub(crate) fn process_id() -> u32 {
     #[cfg(target_os = "linux")]
     if let Some(kept) = kept::slot() {
-        return match kept.load(std::sync::atomic::Ordering::Relaxed) {
-            0 => {
-                let process = std::process::id();
-                kept.store(process, std::sync::atomic::Ordering::Relaxed);
-                process
-            }
-            process => process,
-        };
+        let mut process = kept.load(std::sync::atomic::Ordering::Relaxed);
+        if process == 0 {
+            process = std::process::id();
+            kept.store(process, std::sync::atomic::Ordering::Relaxed);
+        }
+        return process;
     }
 
     std::process::id()

@@ -88,7 +88,8 @@ impl Gate {
     }
 
     fn has_delays(state: u64) -> bool {
-        !state.is_multiple_of(Self::WAITING)
+        let delays = state % Self::WAITING;
+        delays > 0
     }
 }
 

@@ -96,17 +96,22 @@ impl TokioClock {
         }
 
         let Some(mut state) = self.state() else { return };
-        if let Some(followed) = state.runtime()
-            && (followed.id() == handle.id() || !timer::is_paused() || state.is_paused())
-        {
+        if !state.should_follow(&handle) {
             return;
         }
 
-        let (_watch, dropped) = oneshot::channel();
-        let source = Source::Runtime { handle: handle.clone(), since: Instant::now(), _watch };
+        let (watch, dropped) = oneshot::channel();
+        let source =
+            Source::Runtime { handle: handle.clone(), since: Instant::now(), _watch: watch };
+        // Dropping the previous source wakes its task, so keep it until the mutex is unlocked.
         let _previous = state.switch_to(source);
         drop(state);
 
+        self.watch_for_shutdown(&handle, dropped);
+    }
+
+    /// Spawns the task that returns this clock to real time if the runtime shuts down.
+    fn watch_for_shutdown(&self, handle: &Handle, dropped: oneshot::Receiver<Infallible>) {
         let shutdown = OnShutdown { clock: Arc::downgrade(&self.0), runtime: handle.id() };
         handle.spawn(async move {
             let _shutdown = shutdown;
@@ -180,6 +185,17 @@ impl State {
     fn is_paused(&self) -> bool {
         let Some(handle) = self.runtime() else { return false };
         within(handle, timer::is_paused).unwrap_or(false)
+    }
+
+    /// Returns whether the `current` runtime should replace the source.
+    fn should_follow(&self, current: &Handle) -> bool {
+        let Some(followed) = self.runtime() else { return true };
+        if followed.id() == current.id() {
+            return false;
+        }
+
+        let current_is_paused = timer::is_paused();
+        current_is_paused && !self.is_paused()
     }
 
     fn now(&mut self) -> Moment {
