@@ -35,7 +35,7 @@ struct State {
     /// The Sentinel watcher, from the first connection until the store is closed.
     sentinels: Option<Arc<Sentinels>>,
     /// How often all connections were abandoned because of the server's role.
-    left: u64,
+    generation: u64,
     sessions: Vec<Weak<Session>>,
     /// Prevents new connections.
     closed: bool,
@@ -45,8 +45,8 @@ struct State {
 #[derive(Clone, Debug)]
 pub(crate) struct Destination {
     pub(crate) endpoint: Endpoint,
-    /// The value of `State::left` when the endpoint was chosen.
-    left: u64,
+    /// The value of `State::generation` when the endpoint was chosen.
+    generation: u64,
 }
 
 impl Router {
@@ -71,7 +71,7 @@ impl Router {
         url: &RedisUrl,
         at: &str,
     ) -> Result<Destination, Failure> {
-        let (sentinels, left) = {
+        let (sentinels, generation) = {
             let mut state = self.state();
             if state.closed {
                 return Err(error::closed(at));
@@ -82,14 +82,14 @@ impl Router {
             {
                 state.sentinels = Some(Sentinels::watch(service, url, Arc::downgrade(self))?);
             }
-            (state.sentinels.clone(), state.left)
+            (state.sentinels.clone(), state.generation)
         };
 
         let endpoint = match sentinels {
             Some(sentinels) => sentinels.primary().await?,
             None => url.endpoint.clone(),
         };
-        Ok(Destination { endpoint, left })
+        Ok(Destination { endpoint, generation })
     }
 
     /// Adds what the Sentinels report, if any have replied, to a failure to connect.
@@ -135,7 +135,8 @@ impl Router {
 
         // Checked under the lock, so that either this fails or `depose` finds the connection.
         if let Some(sentinels) = &state.sentinels
-            && (destination.left != state.left || !sentinels.is_primary(&destination.endpoint))
+            && (destination.generation != state.generation
+                || !sentinels.is_primary(&destination.endpoint))
         {
             return Err(error::unreachable(at, "the primary changed while connecting"));
         }
@@ -159,10 +160,10 @@ impl Router {
         let mut state = self.state();
         state.closed = true;
         state.sentinels = None;
-        let left = std::mem::take(&mut state.sessions);
+        let sessions = std::mem::take(&mut state.sessions);
         drop(state);
 
-        abandon(&left);
+        abandon(&sessions);
     }
 
     /// Abandons all connections to the wrong server, including those being opened.
@@ -181,15 +182,15 @@ impl Router {
             return;
         }
 
-        state.left += 1;
-        let left = std::mem::take(&mut state.sessions);
+        state.generation += 1;
+        let sessions = std::mem::take(&mut state.sessions);
         drop(state);
 
         // Reconnecting to a server that is still a replica is not another failover.
-        let was_primary = left.iter().filter_map(Weak::upgrade).any(|session| {
+        let was_primary = sessions.iter().filter_map(Weak::upgrade).any(|session| {
             session.known_server_info().is_some_and(|server_info| server_info.is_primary)
         });
-        abandon(&left);
+        abandon(&sessions);
         if was_primary {
             self.failovers.record(rt::boottime_now());
         }

@@ -28,9 +28,11 @@ impl Backoff {
     /// Returns the pause after consecutive failures. Jitter keeps clients from reconnecting all at
     /// once.
     fn pause(failures: u32, chance: u32) -> Duration {
-        let grown = Self::PAUSE_MIN.saturating_mul(1 << failures.min(16)).min(Self::PAUSE_MAX);
-        let half = grown / 2;
-        half + half.mul_f64(f64::from(chance) / f64::from(u32::MAX))
+        let growth = 1 << failures.min(16);
+        let longest = Self::PAUSE_MIN.saturating_mul(growth).min(Self::PAUSE_MAX);
+        let half = longest / 2;
+        let random_fraction = f64::from(chance) / f64::from(u32::MAX);
+        half + half.mul_f64(random_fraction)
     }
 
     pub(super) fn succeeded(&mut self) {

@@ -61,8 +61,13 @@ pub(super) struct Received {
     pub(super) reply: Result<Value, Broken>,
 }
 
-/// The server's response, or the connection's failure.
-type Sent = Result<Response, Failure>;
+/// The reason why one copy of a request has no response.
+pub(super) enum SendError {
+    /// The connection broke, and the request may have been sent.
+    Broken(Failure),
+    /// The server is unreachable or cannot be used for this request.
+    Unusable(Failure),
+}
 
 /// Returns whether the reply is `MOVED`. This is reliable even from a replica, and means that
 /// nothing was executed.
@@ -113,11 +118,12 @@ impl<'a> Call<'a> {
     }
 
     /// Sends one request and waits for the response.
-    ///
-    /// An outer error ends the call. An inner error means that the connection broke and the request
-    /// may have been sent.
-    pub(super) async fn send(&self, request: &mut Request, form: Form) -> Result<Sent, Failure> {
-        match self.try_prepare_as(request, form)? {
+    pub(super) async fn send(
+        &self,
+        request: &mut Request,
+        form: Form,
+    ) -> Result<Response, SendError> {
+        match self.try_prepare_as(request, form).map_err(SendError::Unusable)? {
             Some(Prepared { session, command, by_text }) => {
                 let reply = session.send(&command).await;
                 drop(command);
@@ -179,20 +185,22 @@ impl<'a> Call<'a> {
     }
 
     /// Sends a request through the queue, connecting first if necessary.
-    async fn send_queued(&self, request: &mut Request, form: Form) -> Result<Sent, Failure> {
+    async fn send_queued(&self, request: &mut Request, form: Form) -> Result<Response, SendError> {
         let entry = self.manager.queue.enter().await;
         let session = match self.usable(request.order) {
             Some(session) => session,
-            None => entry.hold(self.manager.connect(self.target)).await?,
+            None => {
+                entry.hold(self.manager.connect(self.target)).await.map_err(SendError::Unusable)?
+            }
         };
         if session.has_ended() {
             // The new connection ended before the request was sent.
             let failure = error::unreachable(self.at(), "the connection was lost");
-            return Err(Failure { retire: true, ..failure });
+            return Err(SendError::Unusable(Failure { retire: true, ..failure }));
         }
 
-        self.check(&session, request)?;
-        entry.hold(self.admit(&session, request)).await?;
+        self.check(&session, request).map_err(SendError::Unusable)?;
+        entry.hold(self.admit(&session, request)).await.map_err(SendError::Unusable)?;
 
         self.mark_sent(&session);
         let (command, by_text) = request.on(session.known(), self.allowed(), form);
@@ -268,19 +276,20 @@ impl<'a> Call<'a> {
         progress.session = Some(Arc::clone(session));
     }
 
+    /// Converts a reply into a response, provided that its server can be trusted.
     pub(super) async fn receive(
         &self,
         session: &Arc<Session>,
         request: &Request,
         by_text: bool,
         reply: Result<Value, Broken>,
-    ) -> Result<Sent, Failure> {
+    ) -> Result<Response, SendError> {
         let value = match reply {
             Ok(value) => value,
             Err(error) => {
                 session.retire();
                 tracing::debug!(store = self.at(), %error, "lost the connection to the store");
-                return Ok(Err(error::from_transport(&error, self.at())));
+                return Err(SendError::Broken(error::from_transport(&error, self.at())));
             }
         };
         session.mark_responsive();
@@ -289,9 +298,10 @@ impl<'a> Call<'a> {
         let server_info = session.server_info().await;
         if let Some(replica) = server_info.untrusted_replica(request) {
             if !is_redirection(&value) {
-                return Err(self.replica_failure(session, replica).await);
+                let failure = self.replica_failure(session, replica).await;
+                return Err(SendError::Unusable(failure));
             }
-            return Ok(Ok(Response::new(value, server_info, by_text, session)));
+            return Ok(Response::new(value, server_info, by_text, session));
         }
 
         // An old server may understand a request by chance; it must not hold a lock.
@@ -301,10 +311,10 @@ impl<'a> Call<'a> {
             if !matches!(value, Value::ServerError(_)) {
                 refusal.outcome = Outcome::Unknown;
             }
-            return Err(refusal);
+            return Err(SendError::Unusable(refusal));
         }
 
-        Ok(Ok(Response::new(value, server_info, by_text, session)))
+        Ok(Response::new(value, server_info, by_text, session))
     }
 
     /// Builds the failure for any reply from a replica, whose state may be stale.

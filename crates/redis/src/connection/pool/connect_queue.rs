@@ -126,7 +126,10 @@ impl ConnectQueue {
         self.change(false, |state| {
             if now >= state.next_sweep {
                 state.next_sweep = now.saturating_add(SWEEP);
-                state.waiters.retain(|waiter| waiter.relay.advance(Relay::WOKEN) != Relay::LATE);
+                state.waiters.retain(|waiter| {
+                    let previous_stage = waiter.relay.advance(Relay::WOKEN);
+                    previous_stage != Relay::LATE
+                });
             }
         });
     }

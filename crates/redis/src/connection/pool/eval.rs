@@ -4,7 +4,7 @@
 use fencelock_store::{Outcome, StoreErrorKind};
 use redis::Value;
 
-use super::call::{Call, Received};
+use super::call::{Call, Received, SendError};
 use crate::{
     connection::session::Response,
     error::{self, Failure},
@@ -26,20 +26,22 @@ impl Request {
         let mut response = send_with_retry(call, self, Form::Usual, first).await?;
 
         if let Some(form) = self.other_form(&response) {
-            let first = response;
+            let rejected = response;
             // Even if this copy fails, an earlier one may have executed.
-            let after_first = |mut failure: Failure| {
-                if first.resent {
+            let allow_for_resend = |mut failure: Failure| {
+                if rejected.resent {
                     failure.outcome = Outcome::Unknown;
                 }
                 failure
             };
 
             // Boxed, because this rare path would double the size of the future.
-            response =
-                Box::pin(send_with_retry(call, self, form, None)).await.map_err(after_first)?;
-            response.resent |= first.resent;
-            learn_support(call, form, &first.value, &response.value).map_err(after_first)?;
+            response = Box::pin(send_with_retry(call, self, form, None))
+                .await
+                .map_err(allow_for_resend)?;
+            response.resent |= rejected.resent;
+            learn_support(call, form, &rejected.value, &response.value)
+                .map_err(allow_for_resend)?;
         }
 
         if !matches!(response.value, Value::ServerError(_)) {
@@ -48,10 +50,10 @@ impl Request {
 
         let mut failure = self.failure(&response.value, call);
         if let Some(mut request) = self.permission_check(&failure)
-            && let Ok(response) =
+            && let Ok(permissions) =
                 Box::pin(send_with_retry(call, &mut request, Form::Text, None)).await
         {
-            failure = acl::named(failure, &response.value, call.at());
+            failure = acl::named(failure, &permissions.value, call.at());
         }
 
         if response.resent {
@@ -151,15 +153,17 @@ async fn send_with_retry(
         };
 
         match sent {
-            Ok(Ok(response)) => return Ok(Response { resent, ..response }),
+            Ok(response) => return Ok(Response { resent, ..response }),
             // Resend only once: a second break within one call is unlikely to be transient.
-            Ok(Err(_)) if request.resend == Resend::Idempotent && !resent => resent = true,
-            Ok(Err(failure)) => return Err(failure),
+            Err(SendError::Broken(_)) if request.resend == Resend::Idempotent && !resent => {
+                resent = true;
+            }
+            Err(SendError::Broken(failure)) => return Err(failure),
             // This copy was not sent, but an earlier one may have executed.
-            Err(failure) if resent => {
+            Err(SendError::Unusable(failure)) if resent => {
                 return Err(Failure { outcome: Outcome::Unknown, ..failure });
             }
-            Err(failure) => return Err(failure),
+            Err(SendError::Unusable(failure)) => return Err(failure),
         }
     }
 }

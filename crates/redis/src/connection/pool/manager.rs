@@ -1,8 +1,11 @@
 //! Keeps one runtime's session open: queues callers, spawns the connect task and backs off.
 
-use std::sync::{
-    Arc, Mutex, MutexGuard,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use fencelock_store::rt::{self, IgnorePoison};
@@ -109,40 +112,53 @@ impl ConnectionManager {
         let manager = Arc::clone(self);
         let target = Arc::clone(target);
         // Outside a runtime the sender is dropped, which the receiver reports.
-        rt::try_spawn(async move {
-            if !pause.is_zero() {
-                rt::sleep(pause).await;
-            }
-
-            let dial = || target.dial(&manager.demoted);
-            let result = match manager.live().filter(|session| session.needs_check()) {
-                Some(idle) => Box::pin(idle.check_or_replace(dial)).await,
-                None => dial().await,
-            };
-
-            let session = result.as_ref().ok().map(Arc::clone);
-            let mut load_info = session.as_ref().map(|session| Box::pin(session.load_info()));
-            // Send `INFO` before any caller can use the connection.
-            let info_loaded = match &mut load_info {
-                Some(load_info) => rt::once(load_info.as_mut()).await.is_some(),
-                None => true,
-            };
-
-            manager.settle(&result);
-            let result = result.map_err(|failure| target.router.explain(failure));
-            // All callers may have been cancelled.
-            let _ = sender.send(Some(result));
-
-            if let Some(load_info) = load_info
-                && !info_loaded
-            {
-                load_info.await;
-            }
-            if let Some(session) = &session {
-                manager.info_loaded(session, &target.server.at);
-            }
-        });
+        rt::try_spawn(async move { manager.run_attempt(&target, pause, &sender).await });
         receiver
+    }
+
+    /// Connects after `pause`, and sends the result to the callers that are still waiting.
+    async fn run_attempt(
+        &self,
+        target: &Target,
+        pause: Duration,
+        callers: &rt::sync::watch::Sender<Option<Dialled>>,
+    ) {
+        if !pause.is_zero() {
+            rt::sleep(pause).await;
+        }
+
+        let dial = || target.dial(&self.demoted);
+        let dialled = match self.live().filter(|session| session.needs_check()) {
+            Some(idle) => Box::pin(idle.check_or_replace(dial)).await,
+            None => dial().await,
+        };
+        let Ok(session) = &dialled else {
+            self.publish(dialled, target, callers);
+            return;
+        };
+
+        // Send `INFO` before any caller can use the connection.
+        let mut load_info = Box::pin(session.load_info());
+        let is_loaded = rt::once(load_info.as_mut()).await.is_some();
+        self.publish(Ok(Arc::clone(session)), target, callers);
+
+        if !is_loaded {
+            load_info.await;
+        }
+        self.info_loaded(session, &target.server.at);
+    }
+
+    /// Records the result of an attempt, and wakes its callers.
+    fn publish(
+        &self,
+        dialled: Dialled,
+        target: &Target,
+        callers: &rt::sync::watch::Sender<Option<Dialled>>,
+    ) {
+        self.settle(&dialled);
+        let explained = dialled.map_err(|failure| target.router.explain(failure));
+        // All callers may have been cancelled.
+        let _ = callers.send(Some(explained));
     }
 
     fn settle(&self, result: &Dialled) {

@@ -42,7 +42,8 @@ impl Session {
                 if age < due {
                     return None;
                 }
-                Some(age + age.min(MAX_PAUSE_SECS))
+                let pause = age.min(MAX_PAUSE_SECS);
+                Some(age + pause)
             });
         if claimed.is_err() {
             return;
@@ -120,22 +121,13 @@ impl Session {
         }
 
         // The ACL may deny `INFO`.
-        let mut role = Command::with_capacity(1, 8);
-        role.arg("ROLE");
-        let failure = match self.send(&role).await {
-            Ok(Value::ServerError(refused)) => {
-                let text = refused.details().unwrap_or_default();
-                error::from_server(refused.code(), text, at)
-            }
-            Ok(value) => match reply::list(&value) {
-                Ok([role, ..]) if reply::bytes(role) == Ok(b"master") => return Ok(()),
-                _ => {
-                    error::unreachable(at, "the server reported by the sentinels is not a primary")
-                }
-            },
-            Err(error) => error::from_transport(&error, at),
+        let mut command = Command::with_capacity(1, 8);
+        command.arg("ROLE");
+        let checked = match self.send(&command).await {
+            Ok(value) => check_role(&value, at),
+            Err(error) => Err(error::from_transport(&error, at)),
         };
-        Err(Failure { outcome: Outcome::NotDone, ..failure })
+        checked.map_err(|failure| Failure { outcome: Outcome::NotDone, ..failure })
     }
 
     /// Returns the server information. `INFO` is sent first, so after any reply this waits only for
@@ -161,5 +153,18 @@ impl Session {
 
     pub(crate) fn known_server_info(&self) -> Option<&Arc<ServerInfo>> {
         self.retried_info.get().or(self.server_info.get())
+    }
+}
+
+/// Checks that a reply to `ROLE` comes from a primary.
+fn check_role(value: &Value, at: &str) -> Result<(), Failure> {
+    if let Value::ServerError(refused) = value {
+        let text = refused.details().unwrap_or_default();
+        return Err(error::from_server(refused.code(), text, at));
+    }
+
+    match reply::list(value) {
+        Ok([role, ..]) if reply::bytes(role) == Ok(b"master") => Ok(()),
+        _ => Err(error::unreachable(at, "the server reported by the sentinels is not a primary")),
     }
 }

@@ -65,13 +65,9 @@ pub(super) async fn reauthenticate(session: Weak<Session>, url: RedisUrl, mut du
         pause = if left > PAUSE_MIN { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
         rt::sleep(left.max(pause)).await;
 
-        let mut cached = provider.cached();
-        if has_failed {
-            cached = None;
-        }
-        let fetched = match cached {
-            Some(cached) => Ok(cached),
-            None => provider.lookup().fresh().await,
+        let fetched = match provider.cached() {
+            Some(cached) if !has_failed => Ok(cached),
+            _ => provider.lookup().fresh().await,
         };
         let Some(session) = session.upgrade().filter(|session| !session.has_ended()) else {
             return;

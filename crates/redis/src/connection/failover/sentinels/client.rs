@@ -99,8 +99,8 @@ impl<'a> SentinelClient<'a> {
 
     /// Lists the other Sentinels that this one can reach.
     pub(super) async fn peers(&self) -> Vec<Peer> {
-        let peers = self.reply(self.send("SENTINELS")).await.unwrap_or_default();
-        let peers = reply::list(&peers).unwrap_or_default();
+        let listing = self.reply(self.send("SENTINELS")).await.unwrap_or_default();
+        let peers = reply::list(&listing).unwrap_or_default();
 
         let mut reachable = Vec::new();
         for peer in peers {
@@ -122,49 +122,74 @@ impl<'a> SentinelClient<'a> {
     ) -> Result<Report, Failure> {
         let asked = rt::boottime_now();
         // In this order, an old address is never paired with a new epoch.
-        let state = self.send("MASTER");
-        let primary = self.send("GET-MASTER-ADDR-BY-NAME");
-        let state = self.reply(state).await?;
-        let primary = self.primary(&self.reply(primary).await?)?;
+        let state_query = self.send("MASTER");
+        let address_query = self.send("GET-MASTER-ADDR-BY-NAME");
+        let state = self.reply(state_query).await?;
+        let primary = self.primary(&self.reply(address_query).await?)?;
 
-        let known = known.filter(|known| known.primary == primary).map(|known| known.phase.clone());
+        let known_phase = match known {
+            Some(known) if known.primary == primary => known.phase.clone(),
+            _ => Phase::Stable,
+        };
         let Some(epoch) = field(&state, "config-epoch").and_then(|epoch| epoch.parse().ok()) else {
-            return Ok(Report { epoch: 0, primary, phase: known.unwrap_or(Phase::Stable) });
+            return Ok(Report { epoch: 0, primary, phase: known_phase });
         };
 
-        let step = field(&state, "failover-state");
-        let phase = match step {
-            None | Some("none" | "reconf_slaves" | "update_config") => Phase::Stable,
-            // An isolated Sentinel starts elections that it cannot win, and one in TILT mode accepts
-            // a forced failover without starting it. Two more steps precede any promotion.
-            Some("wait_start") => {
-                let is_starting = has_flag(&state, "force_failover") && self.is_acting().await?;
-                if is_starting { Phase::Selecting } else { Phase::Stable }
-            }
-            Some("select_slave") => Phase::Selecting,
-            Some(step) => {
-                let replicas = self.reply(self.send("REPLICAS")).await?;
-                let mut replicas = reply::list(&replicas).unwrap_or_default().iter();
-                let selected = replicas.find(|replica| has_flag(replica, "promoted"));
-                let is_refused = step == "wait_promotion"
-                    && promotion.is_refused(selected.and_then(info_age), rt::boottime_now());
-
-                if is_refused {
-                    Phase::Stable
-                } else if let Some(replica) = selected.and_then(address_of) {
-                    Phase::Promoting(replica)
-                } else if let Some(Phase::Promoting(replica)) = known {
-                    Phase::Promoting(replica)
-                } else {
-                    Phase::Selecting
-                }
-            }
-        };
-
-        if step != Some("wait_promotion") {
+        let phase = self.phase(&state, known_phase, promotion).await?;
+        if failover_step(&state) != "wait_promotion" {
             promotion.idle(asked);
         }
         Ok(Report { epoch, primary, phase })
+    }
+
+    /// Derives the phase from the reply to `SENTINEL MASTER`. Some steps need a further query.
+    async fn phase(
+        &self,
+        state: &Value,
+        known: Phase,
+        promotion: &mut Promotion,
+    ) -> Result<Phase, Failure> {
+        match failover_step(state) {
+            "none" | "reconf_slaves" | "update_config" => Ok(Phase::Stable),
+            "wait_start" => self.phase_before_start(state).await,
+            "select_slave" => Ok(Phase::Selecting),
+            step => self.phase_after_selection(step, known, promotion).await,
+        }
+    }
+
+    /// Returns the phase of a failover that is waiting to start.
+    async fn phase_before_start(&self, state: &Value) -> Result<Phase, Failure> {
+        // An isolated Sentinel starts elections that it cannot win, and one in TILT mode accepts
+        // a forced failover without starting it. Two more steps precede any promotion.
+        let is_starting = has_flag(state, "force_failover") && self.is_acting().await?;
+        if is_starting { Ok(Phase::Selecting) } else { Ok(Phase::Stable) }
+    }
+
+    /// Asks which replica was selected, and returns the phase of its promotion.
+    async fn phase_after_selection(
+        &self,
+        step: &str,
+        known: Phase,
+        promotion: &mut Promotion,
+    ) -> Result<Phase, Failure> {
+        let listing = self.reply(self.send("REPLICAS")).await?;
+        let replicas = reply::list(&listing).unwrap_or_default();
+        let selected = replicas.iter().find(|replica| has_flag(replica, "promoted"));
+
+        if step == "wait_promotion" {
+            let is_refused = promotion.is_refused(selected.and_then(info_age), rt::boottime_now());
+            if is_refused {
+                return Ok(Phase::Stable);
+            }
+        }
+
+        if let Some(replica) = selected.and_then(address_of) {
+            return Ok(Phase::Promoting(replica));
+        }
+        match known {
+            Phase::Promoting(_) => Ok(known),
+            Phase::Stable | Phase::Selecting => Ok(Phase::Selecting),
+        }
     }
 
     /// Returns whether the Sentinel reports that it is not in TILT mode.
@@ -242,6 +267,10 @@ fn text(value: &Value) -> Option<&str> {
 fn field<'v>(instance: &'v Value, name: &str) -> Option<&'v str> {
     let (_, value) = instance.as_map_iter()?.find(|(key, _)| text(key) == Some(name))?;
     text(value)
+}
+
+fn failover_step(state: &Value) -> &str {
+    field(state, "failover-state").unwrap_or("none")
 }
 
 fn has_flag(instance: &Value, flag: &str) -> bool {

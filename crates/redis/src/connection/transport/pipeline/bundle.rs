@@ -117,7 +117,7 @@ impl Bundle {
         let start = self.bytes.len();
         let parts = request.write_parts(entry, &mut self.bytes);
         // All operations have fewer than ten arguments.
-        let count = b'0' + u8::try_from(parts.count).unwrap_or_default();
+        let count_digit = b'0' + u8::try_from(parts.count).unwrap_or_default();
 
         self.script = Some(entry.script);
         self.arguments += parts.count;
@@ -130,16 +130,19 @@ impl Bundle {
             whole: start..self.bytes.len(),
             key: parts.key,
             arguments: parts.arguments,
-            operation: entry.operation.map(|operation| [operation, count]),
+            operation: entry.operation.map(|operation| [operation, count_digit]),
             survives_cancel: entry.survives_cancel,
         });
     }
 
     /// Writes the call.
     pub(super) fn write(&self, tag: &Tag, bundling: &mut Bundling, out: &mut Vec<u8>) {
+        /// The command's name, the script, the number of keys and the tag.
+        const FIXED_WORDS: usize = 4;
+
         let Some(script) = self.script else { return };
 
-        command::head(out, 4 + self.members.len() + self.arguments);
+        command::head(out, FIXED_WORDS + self.members.len() + self.arguments);
         if bundling.is_loaded {
             command::word(out, b"EVALSHA");
             command::word(out, script.hash().as_bytes());

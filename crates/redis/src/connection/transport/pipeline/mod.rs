@@ -26,11 +26,7 @@ use fencelock_core::Moment;
 use fencelock_store::rt;
 use redis::Value;
 
-use self::{
-    io_task::IoTask,
-    requests::{InFlight, Interest},
-    shared::Shared,
-};
+use self::{io_task::IoTask, requests::Interest, shared::Shared};
 use super::{stream::Stream, subscribers::Subscribers};
 use crate::{error::Broken, protocol::command::Command};
 
@@ -92,18 +88,18 @@ impl Pipeline {
             return PendingReply { pipeline: self, stage: Stage::Not(broken) };
         }
 
-        let is_first = state.is_idle();
-        let alarm = state.alarm;
+        let was_idle = state.is_idle();
+        let alarm_before = state.alarm;
         let slot = state.add(request, due, asking);
 
         // On an idle connection, writing directly is faster than waking the task.
-        let is_alone = is_first && !asking && state.alarm == alarm;
-        let is_written = is_alone && state.write_at_once();
-        let idle = if is_written { None } else { state.idle.take() };
+        let may_write = was_idle && !asking && state.alarm == alarm_before;
+        let is_written = may_write && state.write_at_once();
+        let io_task = if is_written { None } else { state.idle.take() };
         drop(state);
 
-        if let Some(idle) = idle {
-            idle.wake();
+        if let Some(io_task) = io_task {
+            io_task.wake();
         }
         PendingReply { pipeline: self, stage: Stage::Sent(slot) }
     }
@@ -163,24 +159,26 @@ impl Future for PendingReply<'_> {
 
         let mut state = this.pipeline.0.state();
         let state = &mut *state;
-        let output = match state.requests.get_mut(slot) {
-            Some(InFlight { interest: Interest::Answered(value), .. }) => Ok(mem::take(value)),
-            Some(request @ InFlight { interest: Interest::Open(_), .. }) => {
-                if let Some(broken) = &state.broken {
-                    Err(broken.clone())
-                } else if request.is_overdue {
-                    request.interest = Interest::Forgotten;
-                    return Poll::Ready(Err(Broken::Overdue));
-                } else {
-                    request.wakes(context.waker());
-                    this.stage = Stage::Sent(slot);
-                    return Poll::Pending;
-                }
-            }
-            // Unreachable, because the index is reserved until this future ends.
-            Some(InFlight { interest: Interest::Forgotten, .. }) | None => Err(Broken::Malformed),
+        // The index is reserved until this future ends, so the request is never absent or forgotten.
+        let Some(request) = state.requests.get_mut(slot) else {
+            return Poll::Ready(Err(Broken::Malformed));
         };
 
+        if matches!(request.interest, Interest::Open(_)) && state.broken.is_none() {
+            if request.is_overdue {
+                request.interest = Interest::Forgotten;
+                return Poll::Ready(Err(Broken::Overdue));
+            }
+            request.wakes(context.waker());
+            this.stage = Stage::Sent(slot);
+            return Poll::Pending;
+        }
+
+        let output = match (&mut request.interest, &state.broken) {
+            (Interest::Answered(value), _) => Ok(mem::take(value)),
+            (Interest::Open(_), Some(broken)) => Err(broken.clone()),
+            _ => Err(Broken::Malformed),
+        };
         state.requests.try_remove(slot);
         Poll::Ready(output)
     }

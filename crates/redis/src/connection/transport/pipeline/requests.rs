@@ -119,9 +119,9 @@ impl State {
     fn expect_alone(&mut self, request: &Command, due: Option<Moment>, asking: bool) -> usize {
         self.close_bundle();
         if asking {
-            let asking = Command::new("ASKING");
-            asking.write(&mut self.out);
-            self.expect(InFlight::new(Expected::of(&asking), None, Interest::Forgotten));
+            let prefix = Command::new("ASKING");
+            prefix.write(&mut self.out);
+            self.expect(InFlight::new(Expected::of(&prefix), None, Interest::Forgotten));
         }
 
         request.write(&mut self.out);
