@@ -47,6 +47,7 @@ use super::{Executor, sync_policy::SyncPolicy};
 use crate::{
     config::url::Acknowledge,
     connection::{NoResponse, Pool, Response, ServerInfo},
+    error::Failure,
     protocol::{
         command::Command,
         reply,
@@ -216,52 +217,68 @@ impl Rounds {
             .map(|grant| self.connections.execute(&mut grant.write, clock, grant.by));
         let writes = join_all(writes).await;
 
-        let within = self.within.min(end.saturating_since(clock.now()) / 4 * 3);
-        let early = writes.iter().flatten().find(|write| write.server_info.confirms_before_sync);
-        let early = early.map(|write| write.connection);
+        let time_left = end.saturating_since(clock.now());
+        let within = self.within.min(time_left / 4 * 3);
+        let confirms_early_on = writes
+            .iter()
+            .flatten()
+            .find(|write| write.server_info.confirms_before_sync)
+            .map(|write| write.connection);
 
         let mut written = Vec::new();
         for (grant, write) in grants.into_iter().zip(writes) {
             match self.check_write(&grant, write, within) {
-                Ok(connection) => written.push((grant, connection)),
+                Ok(written_on) => written.push((grant, written_on)),
                 Err(error) => {
                     let _ = grant.result.send(Err(error));
                 }
             }
         }
-        let Some(&(_, connection)) = written.last() else { return };
+        let Some(&(_, last_written_on)) = written.last() else { return };
 
         // The setting can change at any time, and reading it shares the round trip.
-        let policy = async {
-            match (early, self.level) {
+        let check_policy = async {
+            match (confirms_early_on, self.level) {
                 (Some(connection), Acknowledge::Disk { .. }) => {
                     self.sync_policy.check(&self.connections, connection, clock, end).await
                 }
                 _ => Ok(()),
             }
         };
-        let (policy, counted) = join(policy, self.count(connection, within, clock, end)).await;
+        let (policy, counted) =
+            join(check_policy, self.count(last_written_on, within, clock, end)).await;
 
-        for (grant, connection) in written {
-            let result = match &counted {
-                // `WAIT` covers only the writes of its own connection.
-                Ok(counted) if counted.connection != connection => {
-                    Err(self.missing(within, RECONNECTED))
-                }
-                Ok(counted) => match &policy {
-                    Ok(()) => {
-                        self.check_count(&counted.value).map_err(|why| self.missing(within, &why))
-                    }
-                    Err(failure) => Err(failure.clone().into()),
-                },
-                Err(NoResponse::Failed(failure)) => {
-                    Err(self.failed(within, failure.clone().into()))
-                }
-                Err(NoResponse::Ended(error)) => Err(self.failed(within, error.clone())),
-            };
+        for (grant, written_on) in written {
+            let result = self.check_acknowledged(written_on, &counted, &policy, within);
             // The caller may have been cancelled.
             let _ = grant.result.send(result);
         }
+    }
+
+    /// Checks that a round's replies acknowledge a write on the connection `written_on`.
+    fn check_acknowledged(
+        &self,
+        written_on: u64,
+        counted: &Result<Response, NoResponse>,
+        policy: &Result<(), Failure>,
+        within: Duration,
+    ) -> Result<(), StoreError> {
+        let response = match counted {
+            Ok(response) => response,
+            Err(NoResponse::Failed(failure)) => {
+                return Err(self.failed(within, failure.clone().into()));
+            }
+            Err(NoResponse::Ended(error)) => return Err(self.failed(within, error.clone())),
+        };
+
+        // `WAIT` covers only the writes of its own connection.
+        if response.connection != written_on {
+            return Err(self.missing(within, RECONNECTED));
+        }
+        if let Err(failure) = policy {
+            return Err(failure.clone().into());
+        }
+        self.check_count(&response.value).map_err(|why| self.missing(within, &why))
     }
 
     /// Checks that the granting server made the write, and returns the connection that carried it.

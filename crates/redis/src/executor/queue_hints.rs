@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use fencelock_core::Names;
 
+const WORDS: usize = 16;
+
 /// A bit set indexed by the hash of a name.
 #[derive(Debug, Default)]
-pub(crate) struct QueueHints([AtomicU64; 16]);
+pub(crate) struct QueueHints([AtomicU64; WORDS]);
 
 impl QueueHints {
     /// Returns whether this is a single name that recently had a queue.
@@ -32,17 +34,20 @@ impl QueueHints {
     }
 
     fn position(names: &Names) -> (usize, u64) {
+        const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+        const FNV_PRIME: u64 = 0x0100_0000_01b3;
+
         // FNV-1a is sufficient, because collisions are harmless.
-        let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+        let mut hash = FNV_OFFSET_BASIS;
         for name in names.iter().take(1) {
             for byte in name.as_bytes() {
-                hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+                hash = (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
             }
         }
 
         let bytes = hash.to_be_bytes();
-        let word = usize::from(bytes[0] & 15);
-        let bit = 1 << (bytes[1] & 63);
+        let word = usize::from(bytes[0]) % WORDS;
+        let bit = 1 << (u32::from(bytes[1]) % u64::BITS);
         (word, bit)
     }
 }

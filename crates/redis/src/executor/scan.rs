@@ -55,14 +55,7 @@ pub(crate) async fn scan(
 
     let mut names: Vec<LockName> = Vec::new();
     for _ in 0..STEPS_MAX {
-        let mut command = Command::with_capacity(6, pattern.len() + 64);
-        command.arg("SCAN").arg(position.cursor).arg("MATCH").arg(&pattern[..]);
-        command.arg("COUNT").arg(limit);
-        let mut call = Request::command(command, Resend::Idempotent, Order::Any);
-        if let Some((_, address)) = &position.server {
-            call.route = Route::Server(Address::clone(address));
-        }
-
+        let mut call = position.request(&pattern, limit);
         let response = executor.execute(&mut call, by).await?;
         let (cursor, keys) =
             read(&response.value).map_err(|invalid| executor.decode_error(invalid))?;
@@ -132,6 +125,19 @@ impl Position {
         Ok(next.map(|server| Self { cursor: 0, server: Some(server) }))
     }
 
+    /// Builds the `SCAN` that continues from here.
+    fn request(&self, pattern: &[u8], limit: usize) -> Request {
+        let mut command = Command::with_capacity(6, pattern.len() + 64);
+        command.arg("SCAN").arg(self.cursor).arg("MATCH").arg(pattern);
+        command.arg("COUNT").arg(limit);
+
+        let mut request = Request::command(command, Resend::Idempotent, Order::Any);
+        if let Some((_, address)) = &self.server {
+            request.route = Route::Server(Address::clone(address));
+        }
+        request
+    }
+
     fn write(self) -> Cursor {
         let text = match self.server {
             None => self.cursor.to_string(),
@@ -158,9 +164,8 @@ fn read(value: &redis::Value) -> Result<(u64, Vec<&[u8]>), DecodeError> {
         return Err(DecodeError("a malformed SCAN result"));
     };
 
-    let cursor = std::str::from_utf8(reply::bytes(cursor)?).ok();
-    let cursor = cursor.and_then(|cursor| cursor.parse().ok());
-    let cursor = cursor.ok_or(DecodeError("a cursor that is not a number"))?;
+    let digits = std::str::from_utf8(reply::bytes(cursor)?).unwrap_or_default();
+    let cursor = digits.parse().map_err(|_| DecodeError("a cursor that is not a number"))?;
 
     let keys =
         reply::list(keys)?.iter().map(reply::bytes).collect::<Result<Vec<_>, DecodeError>>()?;

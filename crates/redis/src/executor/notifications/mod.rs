@@ -170,18 +170,17 @@ where
 impl Notifications {
     /// Keeps the waiter registered only if the lock was busy, and then reports it as queued.
     fn settled(&self, token: Token, response: StoreResult<Acquired>) -> StoreResult<Acquired> {
-        match response {
-            Ok(reply @ Reply { answer: Acquired::Busy(_), .. }) => {
-                Ok(reply.map(|response| match response {
-                    Acquired::Busy(busy) => Acquired::Queued(Queued::new(busy, 0)),
-                    other => other,
-                }))
-            }
-            other => {
-                self.forget(&token);
-                other
-            }
+        let is_busy = matches!(response, Ok(Reply { answer: Acquired::Busy(_), .. }));
+        if !is_busy {
+            self.forget(&token);
+            return response;
         }
+
+        let reply = response?;
+        Ok(reply.map(|answer| match answer {
+            Acquired::Busy(busy) => Acquired::Queued(Queued::new(busy, 0)),
+            other => other,
+        }))
     }
 
     /// Removes a waiter, and passes a notification that it did not use to the next one.
