@@ -168,16 +168,15 @@ impl Cluster {
             let node = self.primary(&route, clock, by).await?;
             let subscriber = Arc::clone(&state.subscriber) as Arc<dyn Subscriber>;
             let pool = &node.connections;
-            let refused =
-                match pool.listen(ChannelKind::Sharded, &channel, subscriber, clock, by).await {
-                    Ok(subscription) => {
-                        let server = Arc::clone(&node.address);
-                        let before = lock(&state.channels).insert(slot, (subscription, server));
-                        debug_assert!(before.is_none(), "only one task subscribes at a time");
-                        return Ok(());
-                    }
-                    Err(refused) => refused,
-                };
+            let subscribed =
+                pool.listen(ChannelKind::Sharded, &channel, subscriber, clock, by).await;
+            let refused = match subscribed {
+                Ok(subscription) => {
+                    state.add(slot, subscription, Arc::clone(&node.address));
+                    return Ok(());
+                }
+                Err(refused) => refused,
+            };
 
             let redirect = match &refused {
                 NoResponse::Failed(failure) => Redirect::of(failure, &node.address),
@@ -195,6 +194,11 @@ impl Cluster {
 }
 
 impl ListenerState {
+    fn add(&self, slot: u16, subscription: ChannelGuard, server: Address) {
+        let before = lock(&self.channels).insert(slot, (subscription, server));
+        debug_assert!(before.is_none(), "only one task subscribes at a time");
+    }
+
     fn has(&self, slot: u16) -> bool {
         lock(&self.channels).contains_key(&slot)
     }

@@ -210,27 +210,18 @@ impl Cluster {
 
             tracing::debug!(store = self.at(), asked = %node.address, ?redirect, "rerouting the request");
             attempt.hops += 1;
-            let must_pause = match redirect {
-                Redirect::Moved(slot, to) => {
-                    self.shared.moved(slot, &to);
-                    attempt.hops > Attempt::HOPS_AT_ONCE
-                }
-                Redirect::Ask(to) => {
-                    attempt.asking = Some(to);
-                    attempt.hops > Attempt::HOPS_AT_ONCE
-                }
+            let must_pause = attempt.must_pause(&redirect);
+            match redirect {
+                Redirect::Moved(slot, to) => self.shared.moved(slot, &to),
+                Redirect::Ask(to) => attempt.asking = Some(to),
                 Redirect::AskUnnamed { slot, port } => {
-                    let target = self.shared.migration_target(&node, (slot, port), clock, by);
-                    let target = Box::pin(target).await;
+                    let query = self.shared.migration_target(&node, (slot, port), clock, by);
+                    let target = Box::pin(query).await;
                     attempt.asking = target.map_err(|error| attempt.overdue(error, self.at()))?;
-                    attempt.hops > Attempt::HOPS_AT_ONCE
                 }
-                Redirect::Pause => true,
-                Redirect::Lost => {
-                    self.shared.refresh(None, Some(&node.address), clock, by).await;
-                    true
-                }
-            };
+                Redirect::Pause => {}
+                Redirect::Lost => self.shared.refresh(None, Some(&node.address), clock, by).await,
+            }
 
             let pause = if must_pause { attempt.pause(rt::chance()) } else { Duration::ZERO };
             let next = clock.now().saturating_add(pause);
@@ -331,21 +322,20 @@ impl Shared {
 
     /// Returns the node for a route.
     fn node(&self, route: &Route) -> Result<Arc<Node>, StoreError> {
-        let address = match route {
+        let assigned = match route {
             Route::Server(address) => Some(Arc::clone(address)),
             Route::Slot(slot) => self.map().primary(*slot).map(Arc::clone),
             _ => None,
         };
+        if let Some(address) = assigned {
+            return self.nodes.at(&address);
+        }
 
         // For an unassigned slot, any node will redirect the request or reject it.
-        let address = match address {
-            Some(address) => address,
-            None => {
-                let any = self.map().primaries().into_values().next();
-                any.ok_or_else(|| StoreError::from(error::unreachable(&self.at, "no primary")))?
-            }
+        let Some(any_primary) = self.map().primaries().into_values().next() else {
+            return Err(error::unreachable(&self.at, "no primary").into());
         };
-        self.nodes.at(&address)
+        self.nodes.at(&any_primary)
     }
 
     fn map(&self) -> std::sync::RwLockReadGuard<'_, SlotMap> {
@@ -382,11 +372,23 @@ impl Attempt {
     /// Short compared with a one-second call, but long enough to relieve a struggling node.
     const PAUSE_MAX: Duration = Duration::from_millis(100);
 
+    /// Returns whether to pause before following `redirect`.
+    fn must_pause(&self, redirect: &Redirect) -> bool {
+        match redirect {
+            Redirect::Moved(..) | Redirect::Ask(_) | Redirect::AskUnnamed { .. } => {
+                self.hops > Self::HOPS_AT_ONCE
+            }
+            Redirect::Pause | Redirect::Lost => true,
+        }
+    }
+
     /// Returns an exponential backoff, with jitter so that clients do not retry all at once.
     fn pause(&self, chance: u32) -> Duration {
-        let grown = Self::PAUSE_MIN.saturating_mul(1 << self.hops.min(16)).min(Self::PAUSE_MAX);
-        let half = grown / 2;
-        half + half.mul_f64(f64::from(chance) / f64::from(u32::MAX))
+        let growth = 1 << self.hops.min(16);
+        let longest = Self::PAUSE_MIN.saturating_mul(growth).min(Self::PAUSE_MAX);
+        let half = longest / 2;
+        let random_fraction = f64::from(chance) / f64::from(u32::MAX);
+        half + half.mul_f64(random_fraction)
     }
 
     /// Marks the final failure as unknown if an earlier copy may have executed.
