@@ -26,7 +26,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct Acknowledged<'a> {
     pub(crate) store: &'a RedisStore,
     pub(crate) executor: &'a Executor,
-    pub(crate) by: &'a Acknowledgement,
+    pub(crate) acknowledgement: &'a Acknowledgement,
 }
 
 impl Acknowledged<'_> {
@@ -53,7 +53,9 @@ impl Acknowledged<'_> {
 
         let error = loop {
             let start = clock.now();
-            let Err(error) = self.by.confirm(self.executor, name, key, server, by).await else {
+            let Err(error) =
+                self.acknowledgement.confirm(self.executor, name, key, server, by).await
+            else {
                 return Ok(reply);
             };
 
@@ -63,7 +65,9 @@ impl Acknowledged<'_> {
             if error.kind() != StoreErrorKind::NotAcknowledged || is_too_late {
                 break error;
             }
-            if next.saturating_add(took.saturating_mul(2)) >= by {
+
+            let fits_two_attempts = next.saturating_add(took.saturating_mul(2)) < by;
+            if !fits_two_attempts {
                 // The claim outlasts this request, so the waiter continues with another.
                 return Err(unknown(error).grant_kept());
             }
@@ -124,7 +128,13 @@ impl Acknowledged<'_> {
                 let name = request.names.first();
                 let server = reply.incarnation.as_ref();
                 // A concurrent release of this lease must not fail the others.
-                confirmations.push(self.by.confirm(self.executor, name, Key::Optional, server, by));
+                confirmations.push(self.acknowledgement.confirm(
+                    self.executor,
+                    name,
+                    Key::Optional,
+                    server,
+                    by,
+                ));
             }
         }
 
@@ -202,7 +212,9 @@ impl Acknowledged<'_> {
         if matches!(reply.answer, Inspection::Held(_)) {
             // The reply stays true if the lease ends meanwhile.
             let server = reply.incarnation.as_ref();
-            self.by.confirm(self.executor, &request.name, Key::Optional, server, by).await?;
+            self.acknowledgement
+                .confirm(self.executor, &request.name, Key::Optional, server, by)
+                .await?;
         }
         Ok(reply)
     }
@@ -213,7 +225,9 @@ impl Acknowledged<'_> {
         name: &LockName,
         by: Moment,
     ) -> Result<(), StoreError> {
-        self.by.confirm(self.executor, name, Key::Required, reply.incarnation.as_ref(), by).await
+        self.acknowledgement
+            .confirm(self.executor, name, Key::Required, reply.incarnation.as_ref(), by)
+            .await
     }
 }
 

@@ -115,8 +115,8 @@ impl RedisStore {
 
     /// If acknowledgement is enabled, returns it together with a copy of the store that skips it.
     fn acknowledged(&self) -> Option<(Self, Arc<Acknowledgement>)> {
-        let by = self.acknowledgement.clone()?;
-        Some((Self { acknowledgement: None, ..self.clone() }, by))
+        let acknowledgement = self.acknowledgement.clone()?;
+        Some((Self { acknowledgement: None, ..self.clone() }, acknowledgement))
     }
 
     /// Returns the store's lock format.
@@ -154,8 +154,12 @@ macro_rules! granted {
     ($self:ident, $operation:ident($request:expr, $by:expr)) => {
         match $self.acknowledged() {
             None => dispatch!($self, $operation($request, $by)),
-            Some((store, by)) => Box::pin(async move {
-                let confirmed = Acknowledged { store: &store, executor: &store.executor, by: &by };
+            Some((store, acknowledgement)) => Box::pin(async move {
+                let confirmed = Acknowledged {
+                    store: &store,
+                    executor: &store.executor,
+                    acknowledgement: &acknowledgement,
+                };
                 confirmed.$operation($request, $by).await
             }),
         }
@@ -296,7 +300,8 @@ impl Store for RedisStore {
                 && let Some((store, acknowledgement)) = self.acknowledged()
             {
                 let executor = &store.executor;
-                let confirmed = Acknowledged { store: &store, executor, by: &acknowledgement };
+                let confirmed =
+                    Acknowledged { store: &store, executor, acknowledgement: &acknowledgement };
                 return confirmed.inspect(request, by).await;
             }
 
