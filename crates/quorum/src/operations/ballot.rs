@@ -37,6 +37,7 @@ use crate::{
         max_ttl, reentrant,
         tally::{
             answered, answers, count, failed, grants, is_granted, majority, most_common, no_quorum,
+            until_expired,
         },
     },
 };
@@ -292,27 +293,21 @@ impl Ballot {
 
     /// Returns the holder that most nodes report, and when enough nodes may be free.
     fn busy(&self, results: &[Option<NodeResult<Acquired>>]) -> Option<Busy> {
-        let busy = answers(results).filter_map(|(_, answer)| match answer {
-            Acquired::Busy(busy) => Some(busy),
-            Acquired::Queued(queued) => Some(&queued.busy),
-            _ => None,
-        });
-
         let identity = |busy: &Busy| (busy.name.clone(), busy.holder.fencing_token);
-        let common = most_common(busy.clone().map(identity))?;
-        let with_common = busy.clone().filter(|busy| identity(busy) == common);
-        let mut shown = with_common.clone().next()?.clone();
+        let common = most_common(busy_replies(results).map(identity))?;
+        let mut shown = busy_replies(results).find(|busy| identity(busy) == common)?.clone();
 
-        let agreeing =
-            with_common.filter(|busy| busy.holder.metadata == shown.holder.metadata).count();
+        let agreeing = busy_replies(results)
+            .filter(|busy| {
+                identity(busy) == common && busy.holder.metadata == shown.holder.metadata
+            })
+            .count();
         // A failed node may have that holder too.
         shown.is_split = agreeing + failed(results) < self.quorum.needed;
 
-        let mut ends: Vec<_> = busy.map(|busy| busy.holder.remaining).collect();
-        // Sort leases that never expire last.
-        ends.sort_by_key(|end| end.unwrap_or(Duration::MAX));
-        let missing = self.quorum.needed.saturating_sub(count(results, is_granted)).max(1);
-        shown.holder.remaining = ends.get(missing - 1).or(ends.last()).copied().flatten();
+        let remaining = busy_replies(results).map(|busy| busy.holder.remaining).collect();
+        let missing = self.quorum.needed.saturating_sub(count(results, is_granted));
+        shown.holder.remaining = until_expired(remaining, missing);
 
         shown.holder.waiting = 0;
         shown.holder.reserved = false;
@@ -340,41 +335,39 @@ impl Ballot {
     async fn roll_back(&self, round: &mut Round<Acquired>, entries: QueueEntries) {
         let quorum = &self.quorum;
         let back = quorum.in_flight.begin_release(self.sweeping.request().token);
-
-        // If no node granted it, the pending ones probably will not. Keep their queue entries, and
-        // sweep any late grant.
-        let leaves_pending =
-            entries == QueueEntries::Kept && count(round.results(), is_granted) == 0;
-        let suspects: Vec<_> = round
-            .results()
-            .iter()
-            .map(|result| match suspicion(result, entries) {
-                Some(Suspicion::Pending) if leaves_pending => None,
-                found => found,
-            })
-            .collect();
+        let suspects = suspects(round.results(), entries);
 
         // Pending replies go to `ended`.
         round.forward_results();
 
+        let sweeping = self.sweeping_for(&suspects);
+        let request = Arc::new(sweeping.request().clone());
+        let by = quorum.node_by(quorum.clock.now(), Moment::NEVER);
+
+        let is_suspect = |node: usize| suspects[node].is_some();
+        let nodes = (0..suspects.len()).filter(|node| is_suspect(*node));
+        let late = Arc::new(Releasing::new(quorum, sweeping, back, nodes));
+
+        quorum
+            .ask_some(
+                &request,
+                by,
+                late,
+                |store, request, by| store.release(request, by),
+                is_suspect,
+            )
+            .send_off()
+            .await;
+    }
+
+    /// Prepares the retries of a roll-back, which must outlast any acquire that may still arrive.
+    fn sweeping_for(&self, suspects: &[Option<Suspicion>]) -> Sweeping {
         let after = suspects.iter().enumerate().map(|(node, suspicion)| match suspicion {
             Some(Suspicion::Unknown) => After::Stray(self.deadlines[node]),
             _ => After::Anything,
         });
         let give_up = self.node_by.saturating_add(self.ttl);
-        let request = self.sweeping.request().clone();
-        let sweeping = Sweeping::new(quorum, request.clone(), after.collect(), give_up);
-
-        let by = quorum.node_by(quorum.clock.now(), Moment::NEVER);
-        let request = Arc::new(request);
-        let asked = |node: usize| suspects[node].is_some();
-        let nodes = (0..suspects.len()).filter(|node| asked(*node));
-        let late = Arc::new(Releasing::new(quorum, sweeping, back, nodes));
-
-        quorum
-            .ask_some(&request, by, late, |store, request, by| store.release(request, by), asked)
-            .send_off()
-            .await;
+        Sweeping::new(&self.quorum, self.sweeping.request().clone(), after.collect(), give_up)
     }
 }
 
@@ -426,6 +419,22 @@ enum Suspicion {
     Unknown,
 }
 
+/// Returns why each node needs a release, or `None` for a node that does not.
+fn suspects(
+    results: &[Option<NodeResult<Acquired>>],
+    entries: QueueEntries,
+) -> Vec<Option<Suspicion>> {
+    // If no node granted it, the pending ones probably will not. Keep their queue entries, and
+    // sweep any late grant.
+    let leaves_pending = entries == QueueEntries::Kept && count(results, is_granted) == 0;
+
+    let suspects = results.iter().map(|result| match suspicion(result, entries) {
+        Some(Suspicion::Pending) if leaves_pending => None,
+        found => found,
+    });
+    suspects.collect()
+}
+
 fn suspicion(result: &Option<NodeResult<Acquired>>, entries: QueueEntries) -> Option<Suspicion> {
     match result {
         None => Some(Suspicion::Pending),
@@ -437,6 +446,15 @@ fn suspicion(result: &Option<NodeResult<Acquired>>, entries: QueueEntries) -> Op
         Some(Err(error)) if error.outcome() == Outcome::Unknown => Some(Suspicion::Unknown),
         Some(Err(_)) => None,
     }
+}
+
+/// Returns the replies that found the lock busy, whether or not they queued the request.
+fn busy_replies(results: &[Option<NodeResult<Acquired>>]) -> impl Iterator<Item = &Busy> {
+    answers(results).filter_map(|(_, answer)| match answer {
+        Acquired::Busy(busy) => Some(busy),
+        Acquired::Queued(queued) => Some(&queued.busy),
+        _ => None,
+    })
 }
 
 /// Returns the best queue position on any node.

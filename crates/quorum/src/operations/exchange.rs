@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use fencelock_core::{
-    Binding, ExchangeRequest, Exchanged, Fence, Grant, Moment, NotHeld, Novelty, Refusal,
-    ReleaseRequest, StoreTime,
+    Binding, ExchangeRequest, Exchanged, Fence, Grant, Moment, Novelty, Refusal, ReleaseRequest,
+    StoreTime,
 };
 use fencelock_store::{Reply, StoreError, StoreResult};
 
@@ -103,23 +103,21 @@ async fn grant(
 
 /// Returns why the exchange failed, which is usually that the lease is not held.
 fn refusal(results: &[Option<NodeResult<Exchanged>>]) -> Exchanged {
-    let not_held = answers(results).filter_map(|(_, answer)| match answer {
-        Exchanged::NotHeld(why) => Some(why),
-        _ => None,
-    });
     let refused = answers(results).find_map(|(_, answer)| match answer {
         Exchanged::Refused(why) => Some(*why),
         _ => None,
     });
-
-    match refused {
-        Some(why) if why == Refusal::FenceAhead || outnumbers_not_held(why, results) => {
-            Exchanged::Refused(why)
-        }
-        _ if not_held.clone().count() > 0 => Exchanged::NotHeld(reason(not_held)),
-        Some(why) => Exchanged::Refused(why),
-        None => Exchanged::NotHeld(NotHeld::Absent),
+    if let Some(why) = refused
+        && (why == Refusal::FenceAhead || outnumbers_not_held(why, results))
+    {
+        return Exchanged::Refused(why);
     }
+
+    let not_held = answers(results).filter_map(|(_, answer)| match answer {
+        Exchanged::NotHeld(why) => Some(why),
+        _ => None,
+    });
+    Exchanged::NotHeld(reason(not_held))
 }
 
 /// Returns whether more nodes refused with `why` than replied `NotHeld`.

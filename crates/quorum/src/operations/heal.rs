@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use fencelock_core::{
     HealRequest, Healed, InspectRequest, Inspection, Moment, NotHeld, Proof, ReleaseRequest,
-    RenewRequest,
+    Released, RenewRequest,
 };
 use fencelock_store::{Outcome, Reply, StoreError, StoreResult, rt};
 
@@ -16,7 +16,7 @@ use crate::{
     quorum::Quorum,
     requests::{
         in_flight::InFlight,
-        round::{Late, NodeResult},
+        round::{Late, NodeResult, Round},
         sweeper::After,
     },
     voting::tally::{answers, count, failed, no_quorum, outcome},
@@ -142,6 +142,48 @@ pub(crate) async fn heal(
     by: Moment,
 ) -> StoreResult<Healed> {
     let now = quorum.begin(by)?;
+    check(quorum, request)?;
+
+    let mut release = ReleaseRequest::new(request.names.clone(), request.token);
+    release.retain = request.retain;
+    let give_up = quorum.node_by(now, by).saturating_add(request.ttl.into());
+    let after = vec![After::Anything; quorum.nodes.len()];
+    let sweeping = Sweeping::new(quorum, release, after, give_up);
+    let open = quorum.in_flight.begin(request.token);
+    let late = Arc::new(Lost { open, sweeping: sweeping.clone() });
+
+    let mut round =
+        quorum.ask(request.clone(), by, late, |store, request, by| store.heal(request, by));
+    let is_won = |results: &[_]| count(results, is_healed) >= quorum.needed;
+    let is_lost = |results: &[_]| count(results, |answer| !is_healed(answer)) > quorum.spare();
+    round.until(|results| is_won(results) || is_lost(results)).await;
+
+    let results = round.results();
+    if is_won(results) {
+        return Ok(Reply::new(Healed::Healed));
+    }
+    if !is_lost(results) {
+        debug_assert!(failed(results) > 0, "every call has completed");
+        return Err(no_quorum(quorum, results, outcome(results), |_| "answered"));
+    }
+
+    let refusal = answers(results).find_map(|(_, answer)| match answer {
+        Healed::Healed => None,
+        other => Some(other.clone()),
+    });
+
+    let _back = quorum.in_flight.begin_release(request.token);
+    round.forward_results();
+    release_everywhere(quorum, sweeping).send_off().await;
+
+    match refusal {
+        Some(refusal) => Ok(Reply::new(refusal)),
+        None => Err(StoreError::unknown("the nodes refused to restore the lease")),
+    }
+}
+
+/// Rejects a request that the quorum does not support.
+fn check(quorum: &Quorum, request: &HealRequest) -> Result<(), StoreError> {
     quorum.check_ttl(request.ttl)?;
     if request.deadline.is_some() {
         return Err(StoreError::unsupported("deadlines are not supported on a quorum"));
@@ -149,48 +191,18 @@ pub(crate) async fn heal(
     if request.fencing_token.is_some() && !quorum.can.fencing {
         return Err(StoreError::unsupported("not all nodes of the quorum have fencing tokens"));
     }
+    Ok(())
+}
 
-    let mut release = ReleaseRequest::new(request.names.clone(), request.token);
-    release.retain = request.retain;
-    let give_up = quorum.node_by(now, by).saturating_add(request.ttl.into());
-    let after = vec![After::Anything; quorum.nodes.len()];
-    let late = Arc::new(Lost {
-        open: quorum.in_flight.begin(request.token),
-        sweeping: Sweeping::new(quorum, release.clone(), after.clone(), give_up),
-    });
+fn is_healed(answer: &Healed) -> bool {
+    *answer == Healed::Healed
+}
 
-    let mut round =
-        quorum.ask(request.clone(), by, late, |store, request, by| store.heal(request, by));
-    let healed = |results: &[_]| count(results, |answer| *answer == Healed::Healed);
-    let refused = |results: &[_]| count(results, |answer| *answer != Healed::Healed);
-    round
-        .until(|results| healed(results) >= quorum.needed || refused(results) > quorum.spare())
-        .await;
-
-    if healed(round.results()) >= quorum.needed {
-        return Ok(Reply::new(Healed::Healed));
-    }
-    if refused(round.results()) <= quorum.spare() {
-        let results = round.results();
-        debug_assert!(failed(results) > 0, "every call has completed");
-        return Err(no_quorum(quorum, results, outcome(results), |_| "answered"));
-    }
-
-    let why = answers(round.results()).find_map(|(_, answer)| match answer {
-        Healed::Healed => None,
-        other => Some(other.clone()),
-    });
-
-    let _back = quorum.in_flight.begin_release(request.token);
-    let sweeping = Arc::new(Sweeping::new(quorum, release.clone(), after, give_up));
-    round.forward_results();
+/// Returns the round that removes a refused lease from the nodes that restored it.
+fn release_everywhere(quorum: &Quorum, sweeping: Sweeping) -> Round<Released> {
+    let request = sweeping.request().clone();
     let by = quorum.node_by(quorum.clock.now(), Moment::NEVER);
-    quorum
-        .ask(release, by, sweeping, |store, request, by| store.release(request, by))
-        .send_off()
-        .await;
-
-    why.map(Reply::new).ok_or_else(|| StoreError::unknown("the nodes refused to restore the lease"))
+    quorum.ask(request, by, Arc::new(sweeping), |store, request, by| store.release(request, by))
 }
 
 /// Cleans up after a heal that reached no majority.

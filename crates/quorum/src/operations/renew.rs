@@ -98,18 +98,19 @@ async fn ask(
     // The node timeout does not apply, because a late majority still extends the leases.
     let renew: Operation<Vec<_>, _> = |store, batch, by| store.renew(batch, by);
     let mut round = quorum.round(&Arc::new(batch), by, late, renew, |_| true);
-    round.until(|results| answered(results) >= quorum.needed).await;
+
+    let has_majority = |results: &[_]| answered(results) >= quorum.needed;
+    round.until(has_majority).await;
     quorum.measure(round.results(), sent);
 
-    let count = renewal.batch.len();
-    let decided = |results: &[_]| {
-        (0..count).filter(|lease| verdict(quorum, results, *lease) != Renewed::Unknown).count()
-    };
-    round.until(|results| decided(results) >= count.min(1)).await;
+    let leases = renewal.batch.len();
+    let is_any_decided = |results: &[_]| leases == 0 || decided(quorum, results, leases) > 0;
+    round.until(is_any_decided).await;
 
     // A lease that depends on a silent node must not hold up the results of the others.
     let limit = quorum.node_by(quorum.clock.now(), by);
-    quorum.clock.timeout_at(limit, round.until(|results| decided(results) == count)).await;
+    let are_all_decided = |results: &[_]| decided(quorum, results, leases) == leases;
+    quorum.clock.timeout_at(limit, round.until(are_all_decided)).await;
 
     let results = round.results();
     if answered(results) < quorum.needed {
@@ -117,7 +118,7 @@ async fn ask(
         return Err(no_quorum(quorum, results, outcome(results), describe));
     }
 
-    let verdicts: Vec<_> = (0..count).map(|lease| verdict(quorum, results, lease)).collect();
+    let verdicts: Vec<_> = (0..leases).map(|lease| verdict(quorum, results, lease)).collect();
     // A late result does not prove that the lease is still held.
     let in_time = quorum.clock.now() < by;
     let stands = |verdict: &Renewed| in_time && matches!(verdict, Renewed::Extended { .. });
@@ -125,6 +126,11 @@ async fn ask(
 
     renewal.release_or_heal(&verdicts, results).await;
     Ok(Reply::new(verdicts))
+}
+
+/// Counts the leases of a batch for which the replies so far give a verdict.
+fn decided(quorum: &Quorum, results: &[Option<NodeResult<Vec<Renewed>>>], leases: usize) -> usize {
+    (0..leases).filter(|lease| verdict(quorum, results, *lease) != Renewed::Unknown).count()
 }
 
 fn verdict(quorum: &Quorum, results: &[Option<NodeResult<Vec<Renewed>>>], lease: usize) -> Renewed {

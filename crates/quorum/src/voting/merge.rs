@@ -17,7 +17,7 @@ use crate::{
     requests::round::NodeResult,
     voting::{
         fence,
-        tally::{answered, answers, failed, most_common},
+        tally::{answered, answers, failed, most_common, until_expired},
     },
 };
 
@@ -170,10 +170,7 @@ fn identified(quorum: &Quorum, mut views: Vec<&Holder>) -> Holder {
 
 /// Returns a holder without an identity that lasts until enough nodes are free.
 fn unidentified(quorum: &Quorum, views: &Views) -> Holder {
-    let mut ends: Vec<_> = holders(views).map(|holder| holder.remaining).collect();
-    ends.sort_by_key(|end| end.unwrap_or(Duration::MAX));
-
-    let last_needed = quorum.needed.saturating_sub(free(quorum, views) + 1);
-    let remaining = ends.get(last_needed).or(ends.last()).copied().flatten();
-    Holder::new(remaining)
+    let remaining = holders(views).map(|holder| holder.remaining).collect();
+    let missing = quorum.needed.saturating_sub(free(quorum, views));
+    Holder::new(until_expired(remaining, missing))
 }

@@ -48,8 +48,8 @@ pub(crate) async fn agree(
     let now = quorum.clock.now();
     let available = by.saturating_since(now).min(request.ttl.into());
     let limit = now.saturating_add(available / 4);
-    let remaining = round.until(|votes| agreed(votes).is_some() || is_complete(votes));
-    quorum.clock.timeout_at(limit, remaining).await;
+    let more_votes = round.until(|votes| agreed(votes).is_some() || is_complete(votes));
+    quorum.clock.timeout_at(limit, more_votes).await;
 
     let votes = round.results();
     if let Some(token) = agreed(votes) {

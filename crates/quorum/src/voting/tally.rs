@@ -59,6 +59,22 @@ pub(crate) fn majority(mut durations: Vec<Duration>, needed: usize) -> Duration 
     last_needed.or(durations.last()).copied().unwrap_or_default()
 }
 
+/// Returns how long it takes until `missing` of the leases have expired, counting at least one and
+/// at most all of them. `None` means never.
+pub(crate) fn until_expired(
+    mut remaining: Vec<Option<Duration>>,
+    missing: usize,
+) -> Option<Duration> {
+    if remaining.is_empty() {
+        return None;
+    }
+
+    // Sort leases that never expire last.
+    remaining.sort_by_key(|left| left.unwrap_or(Duration::MAX));
+    let awaited = missing.clamp(1, remaining.len());
+    remaining[awaited - 1]
+}
+
 /// Returns the most common value, or the first of them in a tie.
 pub(crate) fn most_common<T: PartialEq>(values: impl Iterator<Item = T>) -> Option<T> {
     // A linear search is enough, with at most one value per node.
@@ -81,32 +97,7 @@ pub(crate) fn no_quorum<A>(
     outcome: Outcome,
     describe: impl Fn(&A) -> &'static str,
 ) -> StoreError {
-    let mut details = Vec::with_capacity(results.len());
-    for (node, result) in quorum.nodes.iter().zip(results) {
-        let detail = match result {
-            // The other replies decided the round.
-            None => format!("{}: not waited for", node.at),
-            Some(Ok(reply)) => format!("{}: {}", node.at, describe(&reply.answer)),
-            Some(Err(error)) => {
-                // Some messages begin with the address anyway.
-                let text = error.message().to_owned();
-                let address = node.at.split(' ').next().unwrap_or_default();
-                if text.contains(address) { text } else { format!("{}: {text}", node.at) }
-            }
-        };
-        details.push(detail);
-    }
-
-    let silent = errors(results).filter(|error| {
-        let has_cause = error.is_reachable() || error.is_partial() || error.source().is_some();
-        error.kind() == StoreErrorKind::Unavailable && !has_cause
-    });
-    if silent.count() > quorum.spare() {
-        let limit = quorum.node_timeout.least;
-        details
-            .push(format!("if the servers need over {limit:?}, set request_timeout in their URLs"));
-    }
-
+    let details = details(quorum, results, describe);
     let count = quorum.nodes.len();
     let needed = quorum.needed;
     let answered = answered(results);
@@ -136,6 +127,41 @@ pub(crate) fn no_quorum<A>(
 
     // A majority is reachable, so the addresses are correct.
     if reached(results) >= needed { error.partial() } else { error }
+}
+
+/// Describes each node's result, and adds advice if too many nodes were silent.
+fn details<A>(
+    quorum: &Quorum,
+    results: &[Option<NodeResult<A>>],
+    describe: impl Fn(&A) -> &'static str,
+) -> Vec<String> {
+    let mut details = Vec::with_capacity(results.len());
+    for (node, result) in quorum.nodes.iter().zip(results) {
+        let detail = match result {
+            // The other replies decided the round.
+            None => format!("{}: not waited for", node.at),
+            Some(Ok(reply)) => format!("{}: {}", node.at, describe(&reply.answer)),
+            Some(Err(error)) => {
+                // Some messages begin with the address anyway.
+                let text = error.message().to_owned();
+                let address = node.at.split(' ').next().unwrap_or_default();
+                if text.contains(address) { text } else { format!("{}: {text}", node.at) }
+            }
+        };
+        details.push(detail);
+    }
+
+    let silent = errors(results).filter(|error| {
+        let has_cause = error.is_reachable() || error.is_partial() || error.source().is_some();
+        error.kind() == StoreErrorKind::Unavailable && !has_cause
+    });
+    if silent.count() > quorum.spare() {
+        let limit = quorum.node_timeout.least;
+        details
+            .push(format!("if the servers need over {limit:?}, set request_timeout in their URLs"));
+    }
+
+    details
 }
 
 /// Counts the nodes that replied, including quarantined ones.
