@@ -68,14 +68,17 @@ fn allow_keys(server: &Server, keys: &[Key], commands: &[&str]) -> String {
 async fn permissions(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     const NAME: &str = "permissions";
 
-    let key = setup.scratch_key();
-    let own = required(setup.dialect);
+    let scratch = setup.scratch_key();
+    let commands = required(setup.dialect);
 
-    let mut missing = denied(server, own, &key).await?;
+    let mut missing = denied(server, commands, &scratch).await?;
     let mut barred = Vec::new();
     for key in keys::required(setup) {
-        let denied = denied(server, own, &key.name).await?;
-        if own.split(' ').all(|command| command == "time" || denied.contains(&command)) {
+        let refused = denied(server, commands, &key.name).await?;
+        // `TIME` takes no key, so it is allowed even if the key is not.
+        let is_barred =
+            commands.split(' ').all(|command| command == "time" || refused.contains(&command));
+        if is_barred {
             barred.push(key);
         }
     }
@@ -85,20 +88,20 @@ async fn permissions(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     }
 
     let extra = required_by_deployment(setup, server);
-    missing.extend(denied(server, extra, &key).await?);
+    missing.extend(denied(server, extra, &scratch).await?);
     if !missing.is_empty() {
         let detail = format!("required commands are denied or renamed: {}", missing.join(" "));
-        return Some(Check::fail(NAME, detail, restore(server, &missing, &key).await));
+        return Some(Check::fail(NAME, detail, restore(server, &missing, &scratch).await));
     }
 
     let optional = match setup.dialect {
         Dialect::Native => "evalsha scan info mget setrange type",
         _ => "evalsha scan info",
     };
-    let missing = denied(server, optional, &key).await?;
+    let missing = denied(server, optional, &scratch).await?;
     if !missing.is_empty() {
         let detail = format!("optional commands are denied or renamed: {}", missing.join(" "));
-        return Some(Check::warn(NAME, detail, restore(server, &missing, &key).await));
+        return Some(Check::warn(NAME, detail, restore(server, &missing, &scratch).await));
     }
 
     Some(Check::ok(NAME, format!("the user may run the commands of the {} dialect", setup.dialect)))

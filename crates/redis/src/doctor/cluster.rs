@@ -25,9 +25,9 @@ pub(super) async fn discover(
         return members;
     }
 
-    let seeds = join_all(seeds.iter().map(|seed| query(setup, seed))).await;
-    let Some(seed) = seeds.iter().flatten().next() else {
-        let checks = seeds.into_iter().filter_map(Result::err).collect();
+    let results = join_all(seeds.iter().map(|seed| query(setup, seed))).await;
+    let Some(seed) = results.iter().flatten().next() else {
+        let checks = results.into_iter().filter_map(Result::err).collect();
         return Members { checks, ..Members::default() };
     };
 

@@ -8,68 +8,97 @@ use crate::{config::url::Acknowledge, connection::restart_guard::Form};
 /// Healthy replicas report once a second, and the server rounds to seconds.
 const MAX_LAG_SECONDS: u64 = 3;
 
-pub(super) fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Check> {
-    const NAME: &str = "persistence";
+const PERSISTENCE: &str = "persistence";
 
+pub(super) fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     let disk = "free disk space or correct the permissions of the server's data directory";
     if server.refuses("MISCONF") || server.info("aof_last_write_status") == Some("err") {
-        let check =
-            Check::fail(NAME, "saving to disk failed, so writes are refused (MISCONF)", disk);
+        let check = Check::fail(
+            PERSISTENCE,
+            "saving to disk failed, so writes are refused (MISCONF)",
+            disk,
+        );
         // A quorum counts the node as unable to vote.
         return Some(if setup.request.in_quorum { check.tolerated() } else { check });
     }
 
     let has_aof = has_aof(server)?;
     if server.info("rdb_last_bgsave_status") == Some("err") {
-        return Some(Check::warn(NAME, "the last snapshot failed, which can stop writes", disk));
+        return Some(Check::warn(
+            PERSISTENCE,
+            "the last snapshot failed, which can stop writes",
+            disk,
+        ));
     }
     if has_aof && server.info("aof_last_bgrewrite_status") == Some("err") {
-        return Some(Check::warn(NAME, "the last AOF rewrite failed", disk));
+        return Some(Check::warn(PERSISTENCE, "the last AOF rewrite failed", disk));
     }
 
-    let guard = setup.executor.connections.guard().map(|guard| guard.form);
+    Some(restart_safety(setup, server, has_aof))
+}
+
+/// Checks whether the restart guard or the AOF settings protect held locks in a restart.
+fn restart_safety(setup: &Setup<'_>, server: &Server, has_aof: bool) -> Check {
+    let guard = guard_form(setup);
     let awaits_disk = matches!(setup.url.acknowledge.level, Acknowledge::Disk { .. });
     if !awaits_disk && guard.is_some_and(|form| form != Form::Durable) {
-        return Some(Check::ok(NAME, "the restart guard covers leases lost in a restart"));
+        return Check::ok(PERSISTENCE, "the restart guard covers leases lost in a restart");
     }
 
-    let suspends_sync = server.config("no-appendfsync-on-rewrite") == Some("yes");
-    let risk = match server.config("appendfsync") {
-        _ if !has_aof => "AOF is off, so a restart forgets held locks".to_owned(),
-        _ if suspends_sync => {
-            "no-appendfsync-on-rewrite suspends syncing during snapshots and rewrites".to_owned()
-        }
-        Some("always") => return Some(Check::ok(NAME, "AOF is on and every write is synced")),
+    if !has_aof {
+        return at_risk(setup, server, "AOF is off, so a restart forgets held locks");
+    }
+    if suspends_sync(server) {
+        let risk = "no-appendfsync-on-rewrite suspends syncing during snapshots and rewrites";
+        return at_risk(setup, server, risk);
+    }
+
+    match server.config("appendfsync") {
+        Some("always") => Check::ok(PERSISTENCE, "AOF is on and every write is synced"),
         Some("everysec") | None if awaits_disk && !server.confirms_before_sync() => {
-            return Some(Check::ok(NAME, "AOF is on and grants wait for the disk"));
+            Check::ok(PERSISTENCE, "AOF is on and grants wait for the disk")
         }
         Some("everysec") if awaits_disk => {
-            "with appendfsync everysec, this version confirms fsync=yes before it syncs".to_owned()
+            let risk = "with appendfsync everysec, this version confirms fsync=yes before it syncs";
+            at_risk(setup, server, risk)
         }
-        Some("everysec") if guard.is_none() && !setup.request.in_quorum => {
-            return Some(Check::ok(
-                NAME,
-                "AOF is on; a power failure or a crash on a slow disk can lose the latest grants",
-            ));
+        Some("everysec") if guard.is_none() && !setup.request.in_quorum => Check::ok(
+            PERSISTENCE,
+            "AOF is on; a power failure or a crash on a slow disk can lose the latest grants",
+        ),
+        Some(policy) => {
+            let risk = format!("with appendfsync {policy}, a power failure forgets held locks");
+            at_risk(setup, server, &risk)
         }
-        Some(policy) => format!("with appendfsync {policy}, a power failure forgets held locks"),
         None => {
             let detail = "AOF is on, but CONFIG is unavailable, so appendfsync is unknown";
             let read = server.advice.command("CONFIG GET '*appendfsync*'");
-            return Some(Check::unknown(NAME, detail, format!("as an administrator: {read}")));
+            Check::unknown(PERSISTENCE, detail, format!("as an administrator: {read}"))
         }
-    };
+    }
+}
 
-    let settings = if suspends_sync {
+/// Reports a risk of losing locks, which is a failure if the store is declared durable.
+fn at_risk(setup: &Setup<'_>, server: &Server, risk: &str) -> Check {
+    let settings = if suspends_sync(server) {
         "appendonly yes appendfsync always no-appendfsync-on-rewrite no"
     } else {
         "appendonly yes appendfsync always"
     };
     let fix = server.advice.configure(settings);
-    if guard == Some(Form::Durable) {
-        return Some(Check::fail(NAME, format!("the store is declared durable, but {risk}"), fix));
+
+    if guard_form(setup) == Some(Form::Durable) {
+        return Check::fail(PERSISTENCE, format!("the store is declared durable, but {risk}"), fix);
     }
-    Some(Check::warn(NAME, risk, fix))
+    Check::warn(PERSISTENCE, risk, fix)
+}
+
+fn guard_form(setup: &Setup<'_>) -> Option<Form> {
+    setup.executor.connections.guard().map(|guard| guard.form)
+}
+
+fn suspends_sync(server: &Server) -> bool {
+    server.config("no-appendfsync-on-rewrite") == Some("yes")
 }
 
 fn has_aof(server: &Server) -> Option<bool> {
@@ -81,7 +110,8 @@ fn has_aof(server: &Server) -> Option<bool> {
 pub(super) fn writable_replica(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     let is_writable = server.info("slave_read_only") == Some("0")
         || server.config("replica-read-only") == Some("no");
-    let is_replicated = setup.has_sentinels() || server.number("connected_slaves") > Some(0);
+    let replicas = server.number("connected_slaves").unwrap_or(0);
+    let is_replicated = setup.has_sentinels() || replicas > 0;
     // A cluster's replicas redirect every write.
     if !is_writable || !is_replicated || setup.is_cluster() {
         return None;
@@ -134,22 +164,24 @@ pub(super) fn replication(setup: &Setup<'_>, server: &Server) -> Option<Check> {
 pub(super) fn acknowledgement(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     const NAME: &str = "acknowledgement";
 
-    let required = match setup.url.acknowledge.level {
-        Acknowledge::None => 0,
-        Acknowledge::Disk { .. } if server.version()? < (7, 2) => {
+    let level = setup.url.acknowledge.level;
+    if matches!(level, Acknowledge::Disk { .. }) {
+        if server.version()? < (7, 2) {
             let fix = "upgrade, or remove fsync= from the URL";
             return Some(Check::fail(NAME, "fsync=yes needs Redis 7.2 or newer", fix));
         }
-        Acknowledge::Disk { .. } if !has_aof(server)? => {
+        if !has_aof(server)? {
             let fix = server.advice.configure("appendonly yes appendfsync always");
             return Some(Check::fail(NAME, "fsync=yes needs AOF", fix));
         }
+    }
+
+    let required = match level {
+        Acknowledge::None => 0,
         Acknowledge::Replicas(replicas) | Acknowledge::Disk { replicas } => usize::from(replicas),
     };
-
     let online = lags(server)?.len();
-    let guard = setup.executor.connections.guard();
-    let is_guarded = guard.is_some_and(|guard| guard.form == Form::Scripts);
+    let is_guarded = guard_form(setup) == Some(Form::Scripts);
     let detail = format!("grants wait for {required} of {online} replicas");
 
     Some(if required > online {

@@ -48,18 +48,25 @@ pub(super) fn role(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     let scheme = setup.scheme();
     let address = &server.address;
 
-    let (role, instead) = match server.mode() {
-        Some("sentinel") => ("a Sentinel", format!("{scheme}+sentinel://{address}/SERVICE")),
-        Some("cluster") if !setup.is_cluster() => {
-            ("part of a cluster", format!("{scheme}+cluster://{address}"))
-        }
-        _ if server.reported("role")? == "master" => return Some(Check::ok("role", "primary")),
-        _ => match server.info("master_host").zip(server.info("master_port")) {
-            Some((host, port)) => ("a replica", format!("its primary, {host}:{port}")),
-            None => ("a replica", "its primary".to_owned()),
-        },
+    let wrong = |role: &str, instead: &str| {
+        Check::fail("role", format!("the server is {role}"), format!("use {instead}"))
     };
-    Some(Check::fail("role", format!("the server is {role}"), format!("use {instead}")))
+
+    if server.mode() == Some("sentinel") {
+        return Some(wrong("a Sentinel", &format!("{scheme}+sentinel://{address}/SERVICE")));
+    }
+    if server.mode() == Some("cluster") && !setup.is_cluster() {
+        return Some(wrong("part of a cluster", &format!("{scheme}+cluster://{address}")));
+    }
+    if server.reported("role")? == "master" {
+        return Some(Check::ok("role", "primary"));
+    }
+
+    let primary = match server.info("master_host").zip(server.info("master_port")) {
+        Some((host, port)) => format!("its primary, {host}:{port}"),
+        None => "its primary".to_owned(),
+    };
+    Some(wrong("a replica", &primary))
 }
 
 /// Returns `maxmemory` or `maxmemory_policy` from `INFO`, or else from `CONFIG`.

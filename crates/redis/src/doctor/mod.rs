@@ -55,7 +55,7 @@ impl Setup<'_> {
             _ => Members { primaries: vec![(self.url.clone(), None)], ..Members::default() },
         };
 
-        let (primaries, replicas) = join(
+        let (primary_results, replica_results) = join(
             join_all(members.primaries.iter().map(|(url, slot)| self.connect(url, *slot))),
             join_all(members.replicas.iter().map(|url| self.connect(url, None))),
         )
@@ -63,11 +63,11 @@ impl Setup<'_> {
 
         let mut checks = keys::stray_characters(self);
         checks.extend(members.checks);
-        let primaries = reachable(primaries, &mut checks);
-        let replicas = replicas.into_iter().zip(&members.replicas).map(|(result, url)| {
+        let primaries = reachable(primary_results, &mut checks);
+        let explained = replica_results.into_iter().zip(&members.replicas).map(|(result, url)| {
             result.map_err(|check| credentials::replica_failure(check, url, primaries.first()))
         });
-        let replicas = reachable(replicas.collect(), &mut checks);
+        let replicas = reachable(explained.collect(), &mut checks);
 
         if let (Some(assigned), Some(node)) = (members.assigned_slots, primaries.first()) {
             checks.push(cluster::slots(assigned, node));

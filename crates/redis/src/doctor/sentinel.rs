@@ -134,6 +134,13 @@ fn is_stale(replica: &Value, primary: &Value) -> bool {
     down_time > period.saturating_mul(10)
 }
 
+/// Returns whether a Sentinel counts more replicas than it lists.
+fn has_hidden_replicas(primary: &Value, replicas: &[Value]) -> bool {
+    let counted = number(primary, "num-slaves").unwrap_or(0);
+    let listed = i64::try_from(replicas.len()).unwrap_or(i64::MAX);
+    counted > listed
+}
+
 fn priority(replica: &Value) -> Option<i64> {
     number(replica, "slave-priority")
 }
@@ -173,8 +180,7 @@ async fn promotion(
     let promotable = healthy.iter().filter(|replica| priority(replica) != Some(0)).count();
 
     if promotable == 0 {
-        let has_hidden_replicas = number(&state, "num-slaves") > i64::try_from(replicas.len()).ok();
-        if has_hidden_replicas {
+        if has_hidden_replicas(&state, replicas) {
             let detail = "some replicas are hidden from clients, so they were not checked";
             return Check::unknown(FAILOVER, detail, "set replica-announced yes on them");
         }
@@ -216,14 +222,16 @@ async fn vote(setup: &Setup<'_>, service: &Service, at: &(String, u16)) -> Resul
     }
 
     let named = sentinel.probe.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &service.name]).await;
+    if let Ok(reply) = &named
+        && let Some(primary) = named_primary(reply)
+    {
+        return Ok(Vote { sentinel, primary });
+    }
+
     let error = match named {
-        Ok(reply) => match named_primary(&reply) {
-            Some(primary) => return Ok(Vote { sentinel, primary }),
-            None => format!("does not monitor {:?}", service.name),
-        },
+        Ok(_) => format!("does not monitor {:?}", service.name),
         Err(error) => error,
     };
-
     let detail = format!("{}: {error}", sentinel.address);
     let fix = format!("compare the URL with {}", sentinel.advice.command("SENTINEL MASTERS"));
     Err(Check::fail(NAME, detail, fix))
