@@ -108,10 +108,36 @@ impl LeaseFields {
     }
 }
 
-impl<'a> Fields<'a> {
-    /// The flags for an unknown holder.
-    const NO_HOLDER: u8 = b'8';
+/// A lease's flags, which are the low bits of an ASCII digit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Marks(u8);
 
+impl Marks {
+    const REVOKED: u8 = 1;
+    const UNATTENDED: u8 = 2;
+    const SHARED: u8 = 4;
+
+    /// The flags for an unknown holder.
+    const NO_HOLDER: Self = Self(b'8');
+
+    fn is_valid(self) -> bool {
+        (b'0'..=b'8').contains(&self.0)
+    }
+
+    pub(crate) fn is_revoked(self) -> bool {
+        self.0 & Self::REVOKED != 0
+    }
+
+    pub(crate) fn is_unattended(self) -> bool {
+        self.0 & Self::UNATTENDED != 0
+    }
+
+    fn is_shared(self) -> bool {
+        self.0 & Self::SHARED != 0
+    }
+}
+
+impl<'a> Fields<'a> {
     pub(crate) fn new(value: &'a Value) -> Result<Self, DecodeError> {
         Ok(Self { rest: bytes(value)? })
     }
@@ -213,15 +239,20 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Reads a lease's flags.
+    pub(crate) fn marks(&mut self) -> Result<Marks, DecodeError> {
+        self.letter().map(Marks)
+    }
+
     /// Reads a holder without its proof (`who` in the scripts).
     pub(crate) fn holder(mut self, at: StoreTime) -> Result<Holder, DecodeError> {
         let waiting = self.waiting()?;
-        let is_own = self.flag()?;
+        let wrote_fence = self.flag()?;
         let last_fence = self.fencing_token()?;
         let first_fence = self.fencing_token()?;
         let lease = self.lease()?;
-        let marks = self.letter()?;
-        if !(b'0'..=b'8').contains(&marks) {
+        let marks = self.marks()?;
+        if !marks.is_valid() {
             return Err(DecodeError("unknown lease flags"));
         }
 
@@ -230,23 +261,24 @@ impl<'a> Fields<'a> {
         if lease == LeaseFields::NONE {
             holder.remaining = None;
         }
-        if marks == Self::NO_HOLDER {
+        if marks == Marks::NO_HOLDER {
             holder.remaining = None;
             return Ok(holder);
         }
 
-        let is_shared = marks & 4 != 0;
-        holder.reserved = !is_own && !is_shared;
+        let is_shared = marks.is_shared();
+        holder.reserved = !wrote_fence && !is_shared;
         holder.fence_inherited = holder.reserved && last_fence.is_some();
-        holder.revoked = marks & 1 != 0;
-        holder.unattended = marks & 2 != 0;
+        holder.revoked = marks.is_revoked();
+        holder.unattended = marks.is_unattended();
 
         if is_shared {
             holder.fencing_token = last_fence;
             holder.last_fence = None;
             self.sharing(&mut holder, at)?;
         } else {
-            holder.fencing_token = if is_own { first_fence.or(last_fence) } else { last_fence };
+            holder.fencing_token =
+                if wrote_fence { first_fence.or(last_fence) } else { last_fence };
             holder.last_fence = last_fence;
         }
 
@@ -290,9 +322,9 @@ impl<'a> Fields<'a> {
         other.proof = Some(proof);
         other.fencing_token = self.fencing_token()?;
 
-        let marks = self.letter()?;
-        other.revoked = marks & 1 != 0;
-        other.unattended = marks & 2 != 0;
+        let marks = self.marks()?;
+        other.revoked = marks.is_revoked();
+        other.unattended = marks.is_unattended();
 
         let length = self.count()?;
         other.metadata = Self::of(self.take(length)?).metadata()?;

@@ -78,14 +78,16 @@ impl Decoder {
 
         let Some(mut end) = after_crlf(bytes, self.searched)? else { return Ok(None) };
         let (kind, line) = bytes[self.start..self.searched].split_first().ok_or(Malformed)?;
+
+        // A string's content follows its header line.
+        let is_string = matches!(kind, b'$' | b'!' | b'=');
+        if is_string && let Some(length) = length(line)? {
+            let Some(after) = after_crlf(bytes, end + length)? else { return Ok(None) };
+            end = after;
+        }
+
         let children = match kind {
-            b'$' | b'!' | b'=' => {
-                if let Some(length) = length(line)? {
-                    let Some(after) = after_crlf(bytes, end + length)? else { return Ok(None) };
-                    end = after;
-                }
-                0
-            }
+            b'$' | b'!' | b'=' => 0,
             b'*' | b'~' | b'>' => length(line)?.unwrap_or(0),
             b'%' => 2 * length(line)?.unwrap_or(0),
             // Attributes precede the value that they describe.

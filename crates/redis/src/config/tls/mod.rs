@@ -70,7 +70,7 @@ impl Tls {
             _ => return Err(config("the Redis URL must set both cert and key, or neither")),
         };
 
-        let accepts_any = match setting(Self::DANGER) {
+        let danger = match setting(Self::DANGER) {
             None => false,
             Some("true") => true,
             Some(_) => {
@@ -80,7 +80,7 @@ impl Tls {
                 )));
             }
         };
-        let accepts_any = redis_py_accepts_any(&setting, accepts_any)?;
+        let accepts_any = redis_py_accepts_any(&setting, danger)?;
 
         Ok(Self { ca: path("ca")?, identity, accepts_any, ..Self::default() })
     }
@@ -112,15 +112,15 @@ impl Tls {
         roots.add_parsable_certificates(authorities);
         let roots = Arc::new(roots);
 
-        let settings = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| format!("no supported protocol version is available: {error}"))?
             .with_root_certificates(Arc::clone(&roots));
         let mut settings = match &self.identity {
-            None => settings.with_no_client_auth(),
+            None => builder.with_no_client_auth(),
             Some(identity) => {
                 let (chain, key) = identity.read(&provider)?;
-                settings.with_client_auth_cert(chain, key).map_err(|error| {
+                builder.with_client_auth_cert(chain, key).map_err(|error| {
                     let path = &identity.certificate;
                     format!("cannot use the certificate in {path}: {error}")
                 })?

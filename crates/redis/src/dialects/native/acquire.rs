@@ -12,6 +12,7 @@ use super::{
 use crate::{
     executor::Executor,
     protocol::{
+        batching::Mark,
         command::{digits, ttl_digits},
         reply::{DecodeError, Fields},
         request::Request,
@@ -70,6 +71,9 @@ pub(crate) async fn acquire(
 /// Builds the call for an exclusive lock, leaving out the trailing arguments that it does not need.
 fn exclusive_call(executor: &Executor, request: &AcquireRequest) -> Request {
     const HEAD_BYTES: usize = 64;
+    // These are operations of `bundle.lua`.
+    const ACQUIRE: u8 = b'a';
+    const ACQUIRE_OR_WAIT: u8 = b'w';
 
     let metadata = request.metadata.as_bytes();
     let sizes = (8, metadata.len() + 3 * HEAD_BYTES);
@@ -83,41 +87,52 @@ fn exclusive_call(executor: &Executor, request: &AcquireRequest) -> Request {
     call.arg(millis(record_ttl) + ROUNDING_MS);
     push_lease(&mut call, request);
 
-    let names_a_fence = request.floor.is_some() || request.proposed.is_some();
-    let has_options = request.place.is_some() || request.barging || request.reserve > 0;
-    if names_a_fence || has_options || request.deadline.is_some() {
-        call.arg(&deadline_digits(request.deadline));
-    }
-    let mut bundled_until = call.mark();
-    if names_a_fence || has_options {
-        push_enqueue(&mut call, executor, request);
-    }
-    if names_a_fence {
-        call.arg(&fence_digits(request.floor));
-        call.arg(&fence_digits(request.proposed));
-        call.arg(ahead_us().as_bytes());
-    }
-    if names_a_fence || request.reserve > 0 {
-        bundled_until = call.mark();
-    }
-
+    let bundled_until = push_options(&mut call, executor, request);
     if retakes {
         let tokens: Vec<&[u8]> = request.replaces.iter().map(Proof::reveal).collect();
         call.arg(&tokens[..]);
     }
     calls::finish(executor, &mut call);
 
-    if request.names.len() == 1 && !retakes && !executor.queue_hints.is_probable(&request.names) {
+    let is_probably_free = || !retakes && !executor.queue_hints.is_probable(&request.names);
+    if request.names.len() == 1 && is_probably_free() {
         // The script starts with `SET`, which a replica rejects.
         call.skip_role_check();
     }
 
     // Bundle only if the lock is probably free. A request that must queue would be sent twice.
-    if request.unordered && !retakes && !executor.queue_hints.is_probable(&request.names) {
-        let operation = if request.place.is_some() { b'w' } else { b'a' };
+    if request.unordered && is_probably_free() {
+        let operation = if request.place.is_some() { ACQUIRE_OR_WAIT } else { ACQUIRE };
         call.share(&BUNDLE, Some(operation), bundled_until);
     }
     call
+}
+
+/// Appends the deadline, queue entry and fencing tokens, up to the last one that the request uses.
+/// Returns the end of the arguments that a bundle needs.
+fn push_options(call: &mut Request, executor: &Executor, request: &AcquireRequest) -> Option<Mark> {
+    // The arguments are positional, so each needs those before it.
+    let sends_fences = request.floor.is_some() || request.proposed.is_some();
+    let sends_entry =
+        sends_fences || request.place.is_some() || request.barging || request.reserve > 0;
+    let sends_deadline = sends_entry || request.deadline.is_some();
+
+    if sends_deadline {
+        call.arg(&deadline_digits(request.deadline));
+    }
+    let after_deadline = call.mark();
+
+    if sends_entry {
+        push_enqueue(call, executor, request);
+    }
+    if sends_fences {
+        call.arg(&fence_digits(request.floor));
+        call.arg(&fence_digits(request.proposed));
+        call.arg(ahead_us().as_bytes());
+    }
+
+    // A bundle never queues, so it needs the rest only for fencing tokens.
+    if sends_fences || request.reserve > 0 { call.mark() } else { after_deadline }
 }
 
 /// Appends the TTL, listener, flags and metadata.
@@ -138,27 +153,35 @@ pub(super) fn push_enqueue(call: &mut Request, executor: &Executor, request: &Ac
         None => (0, 0),
     };
 
-    let keeps_reservations = request.place.is_some_and(|place| place.keeps_reservations);
-    let line = if request.barging {
-        b"1"
-    } else if request.names.len() > 1 && keeps_reservations {
-        b"3"
-    } else if executor.queue_hints.is_probable(&request.names) {
-        b"2"
-    } else {
-        b"0"
-    };
-
     let reserve = request.reserve.min(AcquireRequest::MAX_RESERVE);
     let pieces: &[&[u8]] = &[
         &digits::<8>(u64::from(claim)),
         &digits::<8>(live.min(LIVE_MS_MAX)),
         &digits::<10>(millis(request.retain.as_duration())),
-        line,
+        queue_mode(executor, request),
         &digits::<4>(u64::from(reserve)),
         &executor.channels(request.names.first()),
     ];
     call.arg(pieces);
+}
+
+/// Returns the code that tells the script how to treat the wait queue.
+fn queue_mode(executor: &Executor, request: &AcquireRequest) -> &'static [u8] {
+    const FAIR: &[u8] = b"0";
+    const BARGING: &[u8] = b"1";
+    const EXPECTS_QUEUE: &[u8] = b"2";
+    const KEEPS_RESERVATIONS: &[u8] = b"3";
+
+    let keeps_reservations = request.place.is_some_and(|place| place.keeps_reservations);
+    if request.barging {
+        BARGING
+    } else if request.names.len() > 1 && keeps_reservations {
+        KEEPS_RESERVATIONS
+    } else if executor.queue_hints.is_probable(&request.names) {
+        EXPECTS_QUEUE
+    } else {
+        FAIR
+    }
 }
 
 pub(super) fn decode(

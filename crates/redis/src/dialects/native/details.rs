@@ -64,9 +64,9 @@ fn share(mut fields: Fields<'_>, kind: Kind, at: StoreTime) -> Result<Holder, De
     share.kind = kind;
     share.fencing_token = fields.fencing_token()?;
 
-    let marks = fields.letter()?;
-    share.revoked = marks & 1 != 0;
-    share.unattended = marks & 2 != 0;
+    let marks = fields.marks()?;
+    share.revoked = marks.is_revoked();
+    share.unattended = marks.is_unattended();
 
     share.metadata = fields.metadata()?;
     Ok(share)

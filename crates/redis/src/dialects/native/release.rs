@@ -23,6 +23,9 @@ pub(crate) async fn release(
     request: &ReleaseRequest,
     by: Moment,
 ) -> StoreResult<Released> {
+    const EXPECTS_QUEUE: &[u8] = b"1";
+    const BUNDLED_RELEASE: u8 = b'r';
+
     let names = request.names.iter();
     let mut call = calls::hand_off(executor, &SCRIPT, &STRICT, names, (3, 64)).order(Order::Behind);
     call.arg(&request.token.to_hex());
@@ -33,10 +36,10 @@ pub(crate) async fn release(
     call.arg(record_ttl);
 
     if executor.queue_hints.is_probable(&request.names) {
-        call.arg(b"1");
+        call.arg(EXPECTS_QUEUE);
     } else {
         let until = call.mark();
-        call.share(&BUNDLE, Some(b'r'), until);
+        call.share(&BUNDLE, Some(BUNDLED_RELEASE), until);
     }
     calls::finish(executor, &mut call);
 

@@ -127,6 +127,7 @@ impl<'a> RenewalBatch<'a> {
     fn build(&self, executor: &Executor) -> Request {
         /// The prefix of a held record; see `acquire.lua`.
         const HELD: &[u8] = b"fl2mh";
+        const END_OF_GROUPS: &[u8] = b"0";
         const ARGUMENT_BYTES: usize = 48;
 
         let names = self.leases.iter().flat_map(|lease| lease.request.names.iter());
@@ -154,7 +155,7 @@ impl<'a> RenewalBatch<'a> {
             }
         }
 
-        call.arg(b"0");
+        call.arg(END_OF_GROUPS);
         for Lease { request, .. } in others {
             call.arg(request.names.len().to_string().as_bytes());
             call.arg(&request.token.to_hex());

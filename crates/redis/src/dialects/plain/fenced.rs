@@ -166,9 +166,8 @@ async fn acquire(
     };
 
     let response = executor.execute(&mut call, by).await?;
-    let response =
-        tagged::read(executor, &response, |value| decode(fenced.format, request, value))?;
-    detect::describe_acquire(executor, response, by).await
+    let reply = tagged::read(executor, &response, |value| decode(fenced.format, request, value))?;
+    detect::describe_acquire(executor, reply, by).await
 }
 
 fn decode(

@@ -103,10 +103,10 @@ impl Deleting {
 /// ones.
 pub(super) fn spring_channels(executor: &Executor, name: &LockName, _: &Token) -> WakeupSources {
     let key = executor.key(name);
-    let of_registry = [registry(&executor.keys), b"-channel"].concat();
-    let of_lock = [&of_registry[..], b":", &key].concat();
-    let of_registry = Source { only: Some(key.clone()), ..Source::on(of_registry) };
-    (key, vec![Source::on(of_lock), of_registry])
+    let registry_channel = [registry(&executor.keys), b"-channel"].concat();
+    let lock_channel = [&registry_channel[..], b":", &key].concat();
+    let registry_source = Source { only: Some(key.clone()), ..Source::on(registry_channel) };
+    (key, vec![Source::on(lock_channel), registry_source])
 }
 
 fn list_of(list: &str, name: &LockName) -> Vec<u8> {
