@@ -39,7 +39,7 @@ pub(crate) use self::{
 use crate::{
     engine::{Context, ExpectedTimeout},
     guard::{Guard, scope},
-    types::{BusyView, Error, Order, RetryAdvice},
+    types::{BusyView, Error, Order, RetryAdvice, Wait},
 };
 
 /// The result of a single attempt to acquire a lock.
@@ -87,8 +87,7 @@ pub(crate) async fn try_lock(
 
     let mut trace = AcquireTrace::begin(context, &plan, options.class);
     let span = trace.span();
-    let mut wait = WaitState::new(context, options, &plan, &mut trace);
-    wait.deadline.make_single();
+    let mut wait = WaitState::with_wait(context, options, &plan, &mut trace, Some(Wait::Never));
 
     let result = match span.within(attempt::once(&mut wait)).await {
         Ok(AttemptResult::Granted(guard)) => plan.accept(guard).map(AttemptResult::Granted),
@@ -129,15 +128,14 @@ pub(crate) async fn lock(
 /// Runs the strategy, but stays out of the queue while the caller is expected to time out.
 async fn wait_for_turn(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
     if let Some(timeout) = expected_timeout(wait) {
-        let end = wait.deadline.end();
-        wait.deadline.end_at(timeout.from);
+        let limit = wait.deadline.end_early(timeout.from);
         match run_strategy(wait, queues).await {
             Err(error) if wait.is_over() && is_temporary(&error) => {}
             result => return result,
         }
 
         // The caller normally cancels the call here. If it does not, the call queues again.
-        wait.restart(end);
+        wait.restart(limit);
         Box::pin(timeout.outlive(wait.context, wait.plan.names())).await?;
     }
 

@@ -13,7 +13,9 @@ use std::{sync::Arc, time::Duration};
 use fencelock_core::{Busy, Mode, Moment, Queued};
 
 use self::{
-    contention::Contention, deadline::WaitDeadline, failures::WaitFailures,
+    contention::Contention,
+    deadline::{OriginalLimit, WaitDeadline},
+    failures::WaitFailures,
     followers::FollowerQueues,
 };
 pub(super) use self::{deadline::LAST_CHECK, followers::Followers};
@@ -21,7 +23,7 @@ use super::{instrument::AcquireTrace, options::LockOptions, plan::Plan};
 use crate::{
     engine::{Context, LongWait, WaitingCall, record_cut_off},
     lease::{Mailbox, Subscriber},
-    types::{BusyView, Error, ErrorKind, Position, RequestTimeouts},
+    types::{BusyView, Error, ErrorKind, Position, RequestTimeouts, Wait},
 };
 
 pub(crate) struct WaitState<'a> {
@@ -41,17 +43,26 @@ pub(crate) struct WaitState<'a> {
 }
 
 impl<'a> WaitState<'a> {
+    /// Starts the wait that `options` ask for.
     pub(crate) fn new(
         context: &'a Arc<Context>,
         options: &'a LockOptions,
         plan: &'a Plan,
         trace: &'a mut AcquireTrace,
     ) -> Self {
-        let timeouts = context.timeouts();
-        let mut deadline = WaitDeadline::new(&timeouts, options.wait, options.waited);
-        if deadline.is_short() && context.starts_afresh(plan.names()) {
-            deadline.allow_connecting(&timeouts);
-        }
+        Self::with_wait(context, options, plan, trace, options.wait)
+    }
+
+    /// Starts `wait` in place of the wait that `options` ask for.
+    pub(super) fn with_wait(
+        context: &'a Arc<Context>,
+        options: &'a LockOptions,
+        plan: &'a Plan,
+        trace: &'a mut AcquireTrace,
+        wait: Option<Wait>,
+    ) -> Self {
+        let starts_afresh = || context.starts_afresh(plan.names());
+        let deadline = WaitDeadline::new(&context.timeouts(), wait, options.waited, starts_afresh);
 
         let long_wait = if plan.mode().kind().is_held() && !options.is_standby {
             LongWait::new(context, deadline.start().saturating_sub(options.waited))
@@ -100,9 +111,9 @@ impl<'a> WaitState<'a> {
         }
     }
 
-    /// Prepares to wait again until `end`, after the call has left every queue.
-    pub(super) fn restart(&mut self, end: Moment) {
-        self.deadline.end_at(end);
+    /// Prepares to wait again until `limit`, after the call has left every queue.
+    pub(super) fn restart(&mut self, limit: OriginalLimit) {
+        self.deadline.resume(limit);
         self.followers.clear();
         self.contention.restart();
     }

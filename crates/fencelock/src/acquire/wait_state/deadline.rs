@@ -10,7 +10,7 @@
 //!
 //! One *extension* can move a limit, so that an attempt is not cut off. A call's first attempt gets
 //! the overrun, or a whole request timeout if it may have to connect or its caller was blocked.
-//! [`WaitDeadline::cutoff`] bounds every extension.
+//! Apart from those two cases, [`WaitDeadline::cutoff`] bounds the extension.
 
 use std::time::Duration;
 
@@ -48,6 +48,21 @@ impl Limit {
     }
 }
 
+/// The limit that a wait had before [`WaitDeadline::end_early`].
+#[derive(Clone, Copy)]
+pub(crate) struct OriginalLimit(Moment);
+
+/// Returns when the first attempt of a short wait ends.
+fn first_attempt_end(timeouts: &RequestTimeouts, is_connecting: bool) -> Moment {
+    let after_timeout = timeouts.single(Moment::NEVER);
+    if !timeouts.knows_round_trip() {
+        return after_timeout;
+    }
+
+    let after_overrun = timeouts.now().saturating_add(timeouts.overrun());
+    if is_connecting { after_overrun.max(after_timeout) } else { after_overrun }
+}
+
 /// The times of a series of rejected grants.
 #[derive(Clone, Copy)]
 struct Incident {
@@ -75,26 +90,30 @@ pub(crate) struct WaitDeadline {
 
 impl WaitDeadline {
     /// Starts a wait, of which the caller has already spent `waited` elsewhere.
-    pub(crate) fn new(timeouts: &RequestTimeouts, wait: Option<Wait>, waited: Duration) -> Self {
+    ///
+    /// `starts_afresh` tells whether the first request needs a new connection. It matters only if the
+    /// limit is too near for one attempt.
+    pub(crate) fn new(
+        timeouts: &RequestTimeouts,
+        wait: Option<Wait>,
+        waited: Duration,
+        starts_afresh: impl FnOnce() -> bool,
+    ) -> Self {
         let start = timeouts.now();
         let left = wait.and_then(Wait::limit).map(|limit| limit.saturating_sub(waited));
         let end = left.map_or(Moment::NEVER, |left| start.saturating_add(left));
 
         let is_short = left.is_some_and(|left| !left.is_zero() && left < timeouts.overrun());
-        let extension = if !is_short {
-            None
-        } else if timeouts.knows_round_trip() {
-            Some(start.saturating_add(timeouts.overrun()))
-        } else {
-            Some(timeouts.single(Moment::NEVER))
-        };
+        let is_connecting = is_short && starts_afresh();
+        let extension =
+            if is_short { Some(first_attempt_end(timeouts, is_connecting)) } else { None };
 
         Self {
             start,
             limit: Limit::between(start, end),
             wait,
             extension,
-            is_connecting: false,
+            is_connecting,
             has_tried: false,
             late: None,
             resumed: Moment::START,
@@ -137,32 +156,22 @@ impl WaitDeadline {
         matches!(self.limit, Limit::SingleAttempt { .. })
     }
 
-    /// Returns `true` if the limit of a new wait is too near for one attempt.
-    pub(crate) const fn is_short(&self) -> bool {
-        self.extension.is_some()
-    }
-
     /// Returns how late the caller was for the last request, if its runtime was blocked.
     pub(crate) const fn caller_delay(&self) -> Option<Duration> {
         self.late
     }
 
-    /// Gives the first request a whole request timeout, as if the client were new.
-    pub(crate) fn allow_connecting(&mut self, timeouts: &RequestTimeouts) {
-        self.is_connecting = true;
-        self.extend_by_request_timeout(timeouts);
-    }
-
-    /// Replaces the wait with one attempt, as `try_lock` makes it.
-    pub(crate) fn make_single(&mut self) {
-        self.limit = Limit::SingleAttempt { attempt_end: None };
-        self.wait = Some(Wait::Never);
-        self.extension = None;
-    }
-
-    /// Moves the limit, so that the call leaves the queue before its caller's timeout, or rejoins it.
-    pub(crate) fn end_at(&mut self, end: Moment) {
+    /// Ends the wait at `end`, so that the call leaves the queue before its caller's timeout. Returns
+    /// the limit for [`WaitDeadline::resume`].
+    pub(crate) fn end_early(&mut self, end: Moment) -> OriginalLimit {
+        let original = OriginalLimit(self.end());
         self.limit = Limit::between(self.start, end);
+        original
+    }
+
+    /// Continues a wait that has ended early.
+    pub(crate) fn resume(&mut self, original: OriginalLimit) {
+        self.limit = Limit::between(self.start, original.0);
     }
 
     /// Allows the next request at least `span` from now.
@@ -388,7 +397,7 @@ mod tests {
             };
             let timeouts = |time| RequestTimeouts::new(at(time), SETTINGS, store);
 
-            let mut deadline = WaitDeadline::new(&timeouts(0), self.wait, self.waited);
+            let mut deadline = WaitDeadline::new(&timeouts(0), self.wait, self.waited, || false);
             let mut by = at(0);
             for step in steps {
                 match *step {
