@@ -81,7 +81,7 @@ async fn initialise(context: &Context, max_ttl: Duration, if_used: IfUsed) -> Re
     let attempts = start_attempts(context, max_ttl, if_used).await;
 
     let mut first_failure = None;
-    let mut recorded = None;
+    let mut recorded = Vec::new();
     for (store, attempt) in attempts {
         let code = match attempt {
             Attempt::Refused(peer) => Some(refuse(context, store, &peer)?),
@@ -92,7 +92,7 @@ async fn initialise(context: &Context, max_ttl: Duration, if_used: IfUsed) -> Re
                 if let Ok(Initialised::Written { max_ttl } | Initialised::Already { max_ttl }) =
                     result
                 {
-                    recorded = recorded.max(Some(max_ttl));
+                    recorded.push(max_ttl);
                 }
                 report(context, store, &result)?
             }
@@ -100,23 +100,28 @@ async fn initialise(context: &Context, max_ttl: Duration, if_used: IfUsed) -> Re
         first_failure = first_failure.or(code);
     }
 
-    if let Some(recorded) = recorded {
-        if recorded > max_ttl && context.settings.max_ttl.is_some() {
-            context.console.warning(&format!(
-                "the maximum TTL stays {recorded:?}, because init never lowers it; to use \
-                 {max_ttl:?}, stop all clients, let their locks expire and delete the key ending \
-                 in `!boot` on each server first"
-            ));
-        }
-        if recorded != QuorumBuilder::MAX_TTL {
-            warn_of_other_clients(context, recorded);
-        }
+    if let Some(longest) = recorded.into_iter().max() {
+        warn_of_max_ttl(context, max_ttl, longest);
     }
 
     match first_failure {
         // Each server's failure has been printed.
         Some(code) => Err(Failure::silent(code)),
         None => Ok(0),
+    }
+}
+
+/// Warns if the recorded maximum TTL exceeds the configured one, or is not the default.
+fn warn_of_max_ttl(context: &Context, max_ttl: Duration, recorded: Duration) {
+    if recorded > max_ttl && context.settings.max_ttl.is_some() {
+        context.console.warning(&format!(
+            "the maximum TTL stays {recorded:?}, because init never lowers it; to use \
+             {max_ttl:?}, stop all clients, let their locks expire and delete the key ending \
+             in `!boot` on each server first"
+        ));
+    }
+    if recorded != QuorumBuilder::MAX_TTL {
+        warn_of_other_clients(context, recorded);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use fencelock::{
     Client, ErrorKind, LockName,
-    admin::{ForeignKind, Inspection},
+    admin::{DetailsView, ForeignKind, HolderView, Inspection},
 };
 
 use super::other_dialect;
@@ -75,17 +75,10 @@ async fn show(
             Err(error) => return Err(context.failure(&error)),
         };
 
-        let dialect = client.capabilities().dialect;
-        let has_queue = client.capabilities().queue;
         match &details.state {
             Inspection::Held(holder) => {
                 finding = Some(Finding::Held);
-                let store = client.store_display();
-                let text = if context.settings.json {
-                    Record::held(name, holder, dialect).with_details(&details, has_queue).to_line()
-                } else {
-                    view::show(name, holder, Some(&details), dialect, &store)
-                };
+                let text = describe_held(context, client, name, holder, &details);
                 view::print(&text)?;
             }
             Inspection::Foreign(kind) => {
@@ -96,16 +89,11 @@ async fn show(
                 report_foreign(context, client, name, kind, is_requested);
             }
             Inspection::Free { fencing_token } if is_requested => {
-                let text = if context.settings.json {
-                    let fencing_token = fencing_token.map(|token| token.as_u64());
-                    let record = Record { fencing_token, ..Record::free(name, dialect) };
+                if context.settings.json {
                     context.warn_of_missing_table();
-                    record.with_details(&details, has_queue).to_line()
-                } else if let Some(why) = notices::missing_table() {
-                    format!("lock `{name}`: {} [{}]\n", clean(why), client.store_display())
-                } else {
-                    view::show_free(name, &details, &client.store_display())
-                };
+                }
+                let fencing_token = fencing_token.map(|token| token.as_u64());
+                let text = describe_free(context, client, name, fencing_token, &details);
                 free = Some(text);
             }
             _ => {}
@@ -118,6 +106,43 @@ async fn show(
         view::print(&text)?;
     }
     Ok(finding.unwrap_or(Finding::Free))
+}
+
+fn describe_held(
+    context: &Context,
+    client: &Client,
+    name: &LockName,
+    holder: &HolderView,
+    details: &DetailsView,
+) -> String {
+    let dialect = client.capabilities().dialect;
+    let has_queue = client.capabilities().queue;
+
+    if context.settings.json {
+        Record::held(name, holder, dialect).with_details(details, has_queue).to_line()
+    } else {
+        view::show(name, holder, Some(details), dialect, &client.store_display())
+    }
+}
+
+fn describe_free(
+    context: &Context,
+    client: &Client,
+    name: &LockName,
+    fencing_token: Option<u64>,
+    details: &DetailsView,
+) -> String {
+    let dialect = client.capabilities().dialect;
+    let has_queue = client.capabilities().queue;
+
+    if context.settings.json {
+        let record = Record { fencing_token, ..Record::free(name, dialect) };
+        record.with_details(details, has_queue).to_line()
+    } else if let Some(why) = notices::missing_table() {
+        format!("lock `{name}`: {} [{}]\n", clean(why), client.store_display())
+    } else {
+        view::show_free(name, details, &client.store_display())
+    }
 }
 
 fn report_foreign(

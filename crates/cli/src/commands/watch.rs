@@ -80,9 +80,9 @@ fn has_changed(before: Option<&Inspection>, after: Option<&Inspection>) -> bool 
     }
 }
 
-fn print(context: &Context, name: &LockName, state: Option<&Inspection>) -> Result<(), Failure> {
+fn print(context: &Context, name: &LockName, seen: Option<&Inspection>) -> Result<(), Failure> {
     let dialect = context.store.selected_dialect().name();
-    let (state, record, detail) = match state {
+    let (state, record, detail) = match seen {
         Some(Inspection::Held(holder)) => {
             let token = match holder.fencing_token {
                 Some(token) => format!(", fencing token {}", token.as_u64()),

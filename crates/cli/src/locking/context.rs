@@ -1,5 +1,6 @@
 //! Loads the settings, console and store for a subcommand, and converts its library errors.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,6 +57,16 @@ impl Context {
             settings.ttl = settings.max_ttl.clone().filter(|max| max.value < TTL_DEFAULT);
         }
 
+        let context = Self { settings, console, store };
+        context.report_store();
+        context.report_settings(&used, is_for_quorum);
+        Ok(context)
+    }
+
+    /// Names the store, and warns about the parts of its URL that are not used.
+    fn report_store(&self) {
+        let Self { console, store, .. } = self;
+
         console.detail(|| store.describe_source());
         if store.lacks_password() {
             console.warning("ignoring the URL's user name, which has no password");
@@ -63,12 +74,17 @@ impl Context {
         if let Some(origin) = store.password_override() {
             console.warning(&format!("{origin} replaces the password in the store URL"));
         }
+    }
 
+    /// Lists the settings for `--verbose`, and marks those that have no effect.
+    fn report_settings(&self, used: &BTreeSet<Key>, is_for_quorum: bool) {
+        let Self { settings, console, store } = self;
         let never_waits = used.contains(&Key::NoWait)
             && settings.wait.as_ref().is_some_and(|wait| wait.value.is_zero());
         // Only the commands that acquire have `--claim`.
         let acquires = used.contains(&Key::Claim);
         let uses_connect_timeout = acquires || store.is_remote() || store.is_quorum();
+
         let why_ignored = |key| match key {
             _ if !used.contains(&key) => Some("this command does not use it"),
             Key::ConnectTimeout if !uses_connect_timeout => {
@@ -81,8 +97,6 @@ impl Context {
         for line in &settings.sources {
             console.detail(|| mark_ignored(line, why_ignored));
         }
-
-        Ok(Self { settings, console, store })
     }
 
     /// Parses lock names, and warns if one has stray characters or was meant for `--store`.

@@ -36,11 +36,14 @@ impl Outage {
     /// Records a failed request, and returns whether to report it now.
     pub(super) fn failed(&mut self, cause: Cause, now: Instant) -> bool {
         let began = *self.began.get_or_insert(now);
-        self.current.take_if(|(known, _)| *known != cause);
-        let (_, since) = *self.current.get_or_insert((cause, now));
+        let cause_began = match self.current {
+            Some((known, since)) if known == cause => since,
+            _ => now,
+        };
+        self.current = Some((cause, cause_began));
 
         // Alternating causes must not postpone the first report.
-        let since = if self.is_reported() { since } else { began };
+        let since = if self.is_reported() { cause_began } else { began };
         if self.reported == Some(cause) || now.duration_since(since) < REPORT_AFTER {
             return false;
         }

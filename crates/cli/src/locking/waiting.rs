@@ -108,7 +108,7 @@ async fn wait_once(
     let mutex = configured_mutex(context, request, began);
     let mutex = waiting.attach_to(mutex);
 
-    let mut is_over = context.settings.wait.is_some();
+    let mut must_end_promptly = context.settings.wait.is_some();
     let take = async {
         // A wait, or an explicit connect timeout, has its own retries.
         if is_single_attempt && context.settings.connect_timeout.is_none() {
@@ -119,7 +119,7 @@ async fn wait_once(
     let end = tokio::select! {
         biased;
         signal = signals.interrupted() => {
-            is_over = true;
+            must_end_promptly = true;
             Err(interrupted(&context.console, names, signal))
         }
         answer = take => answer.map_err(|error| refused(context, request, &waiting, &error)),
@@ -129,7 +129,7 @@ async fn wait_once(
     context.console.clear_transient();
     if end.is_ok() {
         waiting.answered();
-    } else if is_over {
+    } else if must_end_promptly {
         // An unresponsive store must not extend the wait by much.
         let limit = if context.store.is_quorum() { ROLL_BACK_WITHIN } else { Duration::ZERO };
         context::close_within(client, limit).await;

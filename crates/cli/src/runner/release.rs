@@ -60,8 +60,6 @@ impl Runner<'_> {
     /// The command was stopped, or may have run without the lock.
     pub(crate) fn conclude(&self, ended: &Ended) -> Result<u8, Failure> {
         let Ended { outcome, lost, released, .. } = ended;
-        let what = names::shown(self.job.names);
-        let store = &self.store;
 
         match outcome.stopped_by_us {
             // Neither the lock nor the command is at fault.
@@ -83,26 +81,39 @@ impl Runner<'_> {
             Released::Expired => "the lease ended before the command did",
             Released::Taken => "another client acquired it before the command ended",
             _ => {
-                let problem = match cause {
-                    Some(cause) => format!("cannot release {what}: {cause}"),
-                    None => format!("{store} did not confirm the release of {what}"),
-                };
-                let expiry = duration::show(self.timing.lease().max(self.timing.min_hold));
-                let message = format!("{problem}; the lock expires within {expiry}");
-                self.context.console.notice(&message);
+                self.report_unconfirmed(cause.as_deref());
                 return Ok(own_code);
             }
         };
 
-        let why = cause.as_deref().unwrap_or(why);
+        self.report_loss(cause.as_deref().unwrap_or(why));
+        Err(Failure::silent(code_if_lost))
+    }
+
+    fn report_unconfirmed(&self, cause: Option<&str>) {
+        let what = names::shown(self.job.names);
+        let store = &self.store;
+        let problem = match cause {
+            Some(cause) => format!("cannot release {what}: {cause}"),
+            None => format!("{store} did not confirm the release of {what}"),
+        };
+
+        let expiry = duration::show(self.timing.lease().max(self.timing.min_hold));
+        let message = format!("{problem}; the lock expires within {expiry}");
+        self.context.console.notice(&message);
+    }
+
+    fn report_loss(&self, why: &str) {
+        let what = names::shown(self.job.names);
+        let store = &self.store;
         let risk = match self.job.mode {
             None => "another holder may have run at the same time",
             Some(LockMode::Shared) => "an exclusive holder may have run at the same time",
             Some(LockMode::Permits { .. }) => "the limit may have been exceeded",
         };
+
         let message = format!("{what} in {store} was lost: {why}; {risk}");
         self.context.console.error(&message);
-        Err(Failure::silent(code_if_lost))
     }
 }
 

@@ -41,26 +41,29 @@ impl Timing {
         // The command must be stopped within the shorter of the two.
         let duration = ttl.min(max_hold.unwrap_or(ttl));
         let kill_margin = KILL_MARGIN_MIN.max(duration / KILL_MARGIN_SHARE);
-        let grace = match &settings.grace {
-            None => GRACE_MAX.min(duration / 4),
-            Some(explicit) if explicit.value.saturating_add(kill_margin) > duration / 2 => {
-                let (longer, bound) = if duration < ttl {
-                    ("max-hold", &settings.max_hold)
-                } else {
-                    ("ttl", &settings.ttl)
-                };
-                let most = (duration / 2).saturating_sub(kill_margin);
-                let failure = explicit.origin.fail(&format!(
-                    "of {} is too long for a {longer} of {}: use at most {}, or a longer --{longer}",
-                    duration::show(explicit.value),
-                    duration::show(duration),
-                    duration::show(most)
-                ));
-                return Err(blame_flag(failure, bound.as_ref()));
-            }
-            Some(explicit) => explicit.value,
-        };
 
+        if let Some(explicit) = &settings.grace
+            && explicit.value.saturating_add(kill_margin) > duration / 2
+        {
+            let (longer, bound) = if duration < ttl {
+                ("max-hold", &settings.max_hold)
+            } else {
+                ("ttl", &settings.ttl)
+            };
+            let most = (duration / 2).saturating_sub(kill_margin);
+            let failure = explicit.origin.fail(&format!(
+                "of {} is too long for a {longer} of {}: use at most {}, or a longer --{longer}",
+                duration::show(explicit.value),
+                duration::show(duration),
+                duration::show(most)
+            ));
+            return Err(blame_flag(failure, bound.as_ref()));
+        }
+
+        let grace = match &settings.grace {
+            Some(explicit) => explicit.value,
+            None => GRACE_MAX.min(duration / 4),
+        };
         Ok(Self { ttl, grace, kill_margin, min_hold, max_hold })
     }
 

@@ -28,11 +28,11 @@ pub(super) fn with_credentials(inherited: &str, configured: &str) -> Option<Stri
         return None;
     }
 
-    let (base, configured) = split_options(configured);
+    let (base, configured_options) = split_options(configured);
     let (_, mut options) = split_options(inherited);
     // A user name belongs to its password, so both come from the configured URL.
     options.retain(|option| !["user", "username", "sentinel_user"].contains(&option_name(option)));
-    for option in configured {
+    for option in configured_options {
         if options.iter().all(|kept| option_name(kept) != option_name(option)) {
             options.push(option);
         }

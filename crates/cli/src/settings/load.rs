@@ -16,14 +16,9 @@ impl Settings {
     /// # Errors
     /// Returns a usage error for an invalid flag, and a configuration error for any other source.
     pub(crate) fn load(flags: Layer, token: Option<Token>) -> Result<Self, Failure> {
-        let (mut environment, unknown) = environment::read()?;
+        let (mut environment, unknown_variables) = environment::read()?;
         let mut files = file::read_all(&flags.config)?;
-        // Entering a directory, such as a cloned repository, must not be enough to run its code.
-        if let Some(command) = files.local.get(Key::StorePasswordCommand) {
-            return Err(command
-                .origin
-                .fail("is not allowed in a discovered file; pass --config to trust this file"));
-        }
+        refuse_password_command(&files.local)?;
 
         let parent = Parent::from_environment();
         let mut inherited = Layer::default();
@@ -49,9 +44,10 @@ impl Settings {
         }
 
         let mut layers = vec![flags, environment, inherited, files.local, files.global, fallback];
-        let mut masked = Vec::new();
+        let mut messages = Vec::from_iter(unknown_variables);
+        messages.extend(files.warnings);
         for layer in &mut layers {
-            masked.extend(layer.mask_passwords());
+            messages.extend(layer.mask_passwords());
         }
 
         let mut settings = Self::merge(&layers)?;
@@ -60,8 +56,6 @@ impl Settings {
             parent.complete(&mut settings);
         }
 
-        let mut messages: Vec<String> =
-            unknown.into_iter().chain(files.warnings).chain(masked).collect();
         for problem in files.inaccessible {
             messages.push(settings.tolerate_inaccessible(&problem)?);
         }
@@ -135,3 +129,12 @@ impl Settings {
 
 /// The index of `./fencelock.toml` among the layers.
 const LOCAL_FILE: usize = 3;
+
+/// Fails if the file in the working directory sets a password command.
+///
+/// Entering a directory, such as a cloned repository, must not be enough to run its code.
+fn refuse_password_command(local: &Layer) -> Result<(), Failure> {
+    let Some(command) = local.get(Key::StorePasswordCommand) else { return Ok(()) };
+    let problem = "is not allowed in a discovered file; pass --config to trust this file";
+    Err(command.origin.fail(problem))
+}

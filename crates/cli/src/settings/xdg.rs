@@ -39,24 +39,10 @@ impl UserPath {
         for (variable, below) in [(variable, ""), ("HOME", below_home)] {
             let Some(value) = env::var_os(variable) else { continue };
 
-            if let Some(text) = value.to_str()
-                && let Some(problem) = stray::describe(text)
-                && let Some(intended) = absolute_file(Path::new(stray::trim(text)), below, name)
+            if found.mistake.is_none()
+                && let Some(text) = value.to_str()
             {
-                let cause = format!("{variable} {problem}");
-                found.mistake.get_or_insert(Mistake { cause, intended, is_relative: false });
-            } else if let Some(text) = value.to_str().map(stray::trim)
-                && variable != "HOME"
-                && !text.is_empty()
-                && Path::new(text).is_relative()
-            {
-                found.mistake = Some(Mistake {
-                    cause: format!(
-                        "{variable} is not an absolute path (`~` and variables are not expanded)"
-                    ),
-                    intended: expand_home(text).join("fencelock").join(name),
-                    is_relative: true,
-                });
+                found.mistake = mistake_in(variable, text, below, name);
             }
 
             found.path = absolute_file(Path::new(&value), below, name);
@@ -72,6 +58,25 @@ impl UserPath {
         }
         found
     }
+}
+
+/// Detects stray characters or a relative path in the value of `variable`.
+fn mistake_in(variable: &str, value: &str, below: &str, name: &str) -> Option<Mistake> {
+    let trimmed = stray::trim(value);
+    if let Some(problem) = stray::describe(value)
+        && let Some(intended) = absolute_file(Path::new(trimmed), below, name)
+    {
+        let cause = format!("{variable} {problem}");
+        return Some(Mistake { cause, intended, is_relative: false });
+    }
+
+    if variable != "HOME" && !trimmed.is_empty() && Path::new(trimmed).is_relative() {
+        let cause =
+            format!("{variable} is not an absolute path (`~` and variables are not expanded)");
+        let intended = expand_home(trimmed).join("fencelock").join(name);
+        return Some(Mistake { cause, intended, is_relative: true });
+    }
+    None
 }
 
 /// Returns `BASE/BELOW/fencelock/NAME`, unless that is a relative path.

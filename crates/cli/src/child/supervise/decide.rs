@@ -97,28 +97,31 @@ impl History {
             Signal::TSTP => Action::Suspend,
             Signal::TERM | Signal::INT if situation.spares_group => {
                 // A repeated signal means whatever the command defines, so it does not kill.
-                if signal == Signal::TERM {
-                    self.end_requests |= 1;
+                if signal == Signal::TERM && self.end_requests == 0 {
+                    self.end_requests = 1;
                 }
                 Action::Deliver
             }
-            Signal::TERM | Signal::INT => {
-                let is_ending = situation.is_stopping || self.end_requests > 0;
-                if is_ending || signal == Signal::TERM {
-                    self.end_requests += 1;
-                }
-
-                if self.end_requests > 1 {
-                    Action::Kill
-                } else if signal == Signal::TERM {
-                    Action::Terminate
-                } else {
-                    Action::Deliver
-                }
-            }
+            Signal::TERM | Signal::INT => self.escalate(signal, situation),
             _ => Action::Deliver,
         };
         (self, action)
+    }
+
+    /// Counts a TERM or INT that asks the command to end. The second such request kills it.
+    fn escalate(&mut self, signal: Signal, situation: Situation) -> Action {
+        let is_ending = situation.is_stopping || self.end_requests > 0;
+        if is_ending || signal == Signal::TERM {
+            self.end_requests += 1;
+        }
+
+        if self.end_requests > 1 {
+            Action::Kill
+        } else if signal == Signal::TERM {
+            Action::Terminate
+        } else {
+            Action::Deliver
+        }
     }
 }
 

@@ -58,22 +58,7 @@ impl Supervisor<'_> {
             return true;
         }
 
-        let is_first = self.drain.left_behind == 0;
-        if is_first {
-            self.drain.left_behind = living;
-        }
-        if self.kill_at.is_none() && !self.killed {
-            let grace = Some(Deadline::after(Clock::Monotonic, self.controls.left_behind_grace));
-            if is_first {
-                (self.controls.notice)(Notice::LeftBehind(living));
-            }
-            if is_forced {
-                self.begin_stop(grace);
-            } else if is_first {
-                self.drain.kill_group_at = grace;
-                self.signal(Signal::TERM);
-            }
-        }
+        self.stop_left_behind(living, is_forced);
 
         if self.killed || self.drain.kill_group_at.is_some_and(Deadline::is_past) {
             // Repeated at each scan, because a process may have forked since the last one.
@@ -87,6 +72,28 @@ impl Supervisor<'_> {
         self.drain.pause = next_pause(self.drain.pause);
         self.drain.next_scan = Some(Deadline::after(Clock::Monotonic, self.drain.pause));
         false
+    }
+
+    /// Records the processes that outlived the command, and stops them unless a stop is under way.
+    fn stop_left_behind(&mut self, living: usize, is_forced: bool) {
+        let is_first = self.drain.left_behind == 0;
+        if is_first {
+            self.drain.left_behind = living;
+        }
+        if self.kill_at.is_some() || self.killed {
+            return;
+        }
+
+        let grace = Some(Deadline::after(Clock::Monotonic, self.controls.left_behind_grace));
+        if is_first {
+            (self.controls.notice)(Notice::LeftBehind(living));
+        }
+        if is_forced {
+            self.begin_stop(grace);
+        } else if is_first {
+            self.drain.kill_group_at = grace;
+            self.signal(Signal::TERM);
+        }
     }
 
     /// Warns about the processes outside the group, which are left running.

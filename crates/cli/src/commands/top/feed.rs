@@ -37,9 +37,7 @@ pub(super) async fn discover(client: &Client, prefix: &[u8], app: &RefCell<App>)
             let rest = match scan.next_page().await {
                 Ok(None) => break,
                 Ok(Some(page)) => {
-                    let elapsed = sent.elapsed();
-                    let idle = transit.min(elapsed * 9 / 10);
-                    let work = elapsed.saturating_sub(idle);
+                    let rest = rest_after_page(sent.elapsed(), transit, &mut credit);
 
                     let mut app = app.borrow_mut();
                     app.scan_error = None;
@@ -48,11 +46,7 @@ pub(super) async fn discover(client: &Client, prefix: &[u8], app: &RefCell<App>)
                             app.locks.update(name, state);
                         }
                     }
-
-                    let full_rest = work * REST_FACTOR;
-                    let waived = credit.min(full_rest);
-                    credit -= waived;
-                    full_rest - waived
+                    rest
                 }
                 Err(error) => {
                     app.borrow_mut().scan_error = Some(error.to_string());
@@ -66,6 +60,17 @@ pub(super) async fn discover(client: &Client, prefix: &[u8], app: &RefCell<App>)
         app.borrow_mut().is_complete = true;
         sleep(INTERVAL).await;
     }
+}
+
+/// Returns how long to rest after a page that took `elapsed`, and spends `credit` to shorten that.
+fn rest_after_page(elapsed: Duration, transit: Duration, credit: &mut Duration) -> Duration {
+    let idle = transit.min(elapsed * 9 / 10);
+    let work = elapsed.saturating_sub(idle);
+    let full_rest = work * REST_FACTOR;
+
+    let waived = full_rest.min(*credit);
+    *credit -= waived;
+    full_rest - waived
 }
 
 /// Returns the fastest of a few reads, or zero if one fails.
