@@ -85,12 +85,7 @@ impl Blocks {
         let own = locked(&self.0).take_own(exit);
         let ending = match own {
             Some(block) => Ending(Some(block.guard), true, None),
-            None => {
-                let owner = Owner::of_block(py, task)?;
-                let ending = locked(&self.0).count_unrecognised(py, owner);
-                ending
-                    .ok_or_else(|| PyRuntimeError::new_err("the lock has no open `with` block"))?
-            }
+            None => self.end_unrecognised(py, task)?,
         };
 
         let ended = locked(&self.0).take_ended();
@@ -102,6 +97,12 @@ impl Blocks {
         }
 
         Ok(ending)
+    }
+
+    fn end_unrecognised(&self, py: Python<'_>, task: Option<usize>) -> PyResult<Ending> {
+        let owner = Owner::of_block(py, task)?;
+        let ending = locked(&self.0).count_unrecognised(py, owner);
+        ending.ok_or_else(|| PyRuntimeError::new_err("the lock has no open `with` block"))
     }
 
     pub(crate) fn traverse(&self, visit: &PyVisit<'_>) -> Result<(), PyTraverseError> {
@@ -199,18 +200,8 @@ impl State {
 
         self.unrecognised += 1;
         let is_last = self.unrecognised == count;
-        let must_warn = !is_last && !self.has_warned;
-        if must_warn {
-            self.has_warned = true;
-        }
-
-        let oldest = self.counted().next()?;
-        if must_warn {
-            tracing::warn!(
-                "{}: cannot tell which block has ended, so its release waits for the other blocks \
-                 of this lock object; use a `with` statement, or one lock object for each block",
-                oldest.lease().key
-            );
+        if !is_last {
+            self.warn_once();
         }
 
         // The caller's own block has probably ended, so it must be free to start another.
@@ -221,7 +212,8 @@ impl State {
         }
 
         let guess = if is_last {
-            Some(own.unwrap_or(oldest))
+            let oldest = self.counted().next();
+            own.or(oldest)
         } else {
             // A block that may yet be recognised keeps its loss watch.
             own.filter(|block| block.is_anonymous())
@@ -231,6 +223,21 @@ impl State {
         let lost = self.counted().find(|block| block.is_lost());
         let lost_guard = lost.map(|block| block.guard.clone_ref(py));
         Some(Ending(guard, is_last, lost_guard))
+    }
+
+    /// Warns that a release is delayed, unless this lock has done so before.
+    fn warn_once(&mut self) {
+        if self.has_warned {
+            return;
+        }
+        self.has_warned = true;
+
+        let Some(oldest) = self.counted().next() else { return };
+        tracing::warn!(
+            "{}: cannot tell which block has ended, so its release waits for the other blocks \
+             of this lock object; use a `with` statement, or one lock object for each block",
+            oldest.lease().key
+        );
     }
 
     /// Takes all counted blocks if as many have ended.

@@ -297,12 +297,12 @@ impl Client {
             let early = rt::once(closing.as_mut()).await;
             drop(runs);
 
-            let closed = match early {
-                Some(closed) => closed,
+            let result = match early {
+                Some(result) => result,
                 None => closing.await,
             };
 
-            if let Err(errors) = closed {
+            if let Err(errors) = result {
                 for unreleased in errors {
                     tracing::warn!("{unreleased}");
                 }

@@ -31,7 +31,7 @@ pub(crate) fn details<'py>(
     name: &LockName,
     details: &DetailsView,
 ) -> PyResult<Bound<'py, PyDict>> {
-    let holders: Vec<_> = match held(py, name, &details.state)? {
+    let views: Vec<_> = match held(py, name, &details.state)? {
         Some(newest) if details.shares.is_empty() => {
             let others = newest.sharing.iter().flat_map(|sharing| &sharing.others);
             iter::once(newest).chain(others).collect()
@@ -39,7 +39,7 @@ pub(crate) fn details<'py>(
         _ => details.shares.iter().collect(),
     };
 
-    let holders = holders.into_iter().map(|view| holder(py, view));
+    let holders = views.into_iter().map(|view| holder(py, view));
     let waiters = details.waiters.iter().map(|view| waiter(py, view));
 
     let fields = PyDict::new(py);

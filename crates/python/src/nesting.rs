@@ -185,15 +185,20 @@ pub(crate) fn check_tasks(py: Python<'_>, key: &Key) -> PyResult<()> {
         }
         let Some(owner) = lease.block_owner() else { continue };
 
-        let is_needed = match (lease.key.mode, key.mode) {
-            (Mode::Permits { permits: held, .. }, Mode::Permits { limit, permits }) => {
-                stopped_permits = stopped_permits.saturating_add(held);
-                stopped_permits.saturating_add(permits) > limit
+        if let Mode::Permits { permits: held, .. } = lease.key.mode
+            && let Mode::Permits { limit, permits } = key.mode
+        {
+            stopped_permits = stopped_permits.saturating_add(held);
+            let has_room = stopped_permits.saturating_add(permits) <= limit;
+            if has_room {
+                continue;
             }
-            _ => lease.key.blocks(key, false),
-        };
+        } else if !lease.key.blocks(key, false) {
+            continue;
+        }
 
-        if is_needed && owner.is_blocked_by(Owner::current(py, None)?) {
+        let waiter = Owner::current(py, None)?;
+        if owner.is_blocked_by(waiter) {
             let message = format!(
                 "{key}: already held by a task of this thread's event loop, which a synchronous \
                  wait would stop for ever; use `async with`, or wait on another thread"

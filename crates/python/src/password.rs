@@ -63,7 +63,8 @@ impl Source {
             process.log.wake();
             process.notifiers.wake();
 
-            let password = answer.await.map_err(|_| "the password function did not return")??;
+            let returned = answer.await.map_err(|_| "the password function did not return")?;
+            let password = returned?;
             Ok::<_, String>(Credentials::new(password).expires_in(LIFETIME))
         })
     }

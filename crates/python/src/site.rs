@@ -52,6 +52,14 @@ enum Scope {
     Stack(usize),
 }
 
+impl Scope {
+    /// Identifies the statement that `frame` is running.
+    fn statement(frame: &Bound<'_, PyAny>, code: &Bound<'_, PyAny>) -> PyResult<Self> {
+        let line = frame.getattr(intern!(frame.py(), "f_lineno"))?.extract()?;
+        Ok(Self::Statement { frame: frame.as_ptr().addr(), code: code.as_ptr().addr(), line })
+    }
+}
+
 impl Site {
     /// Describes a call of `__enter__` by the frame `depth` levels above the caller.
     pub(crate) fn of_enter(py: Python<'_>, depth: usize) -> PyResult<Self> {
@@ -63,6 +71,7 @@ impl Site {
         Self::new(frame(py, depth)?, false)
     }
 
+    /// Walks up the stack from the frame `next`, through the context managers that passed the call on.
     fn new(mut next: Option<Bound<'_, PyAny>>, is_enter: bool) -> PyResult<Self> {
         let mut site = Self::default();
 
@@ -74,29 +83,32 @@ impl Site {
 
             let py = frame.py();
             let code = frame.getattr(intern!(py, "f_code"))?;
-            if !is_enter || is_starting_with(&frame, &code)? {
-                let line = frame.getattr(intern!(py, "f_lineno"))?.extract()?;
-                site.scopes.push(Scope::Statement {
-                    frame: frame.as_ptr().addr(),
-                    code: code.as_ptr().addr(),
-                    line,
-                });
-                if is_enter {
-                    break;
-                }
+            if !is_enter {
+                // Any of these frames may be leaving a `with` statement.
+                site.scopes.push(Scope::statement(&frame, &code)?);
+            } else if is_starting_with(&frame, &code)? {
+                site.scopes.push(Scope::statement(&frame, &code)?);
+                break;
             }
 
             let name = code.getattr(intern!(py, "co_name"))?;
             let name = name.cast::<PyString>()?.to_string_lossy();
             if let Some(callbacks) = stack_callbacks(&frame, &code, &name) {
                 site.scopes.push(Scope::Stack(callbacks.as_ptr().addr()));
-            } else if matches!(&*name, "__enter__" | "__exit__" | "__aenter__" | "__aexit__") {
-                if !site.is_wrapped {
-                    site.wrapper = weak_receiver(&frame, &code);
-                    site.is_wrapped = true;
-                }
-                next = Some(frame.getattr(intern!(py, "f_back"))?);
+                break;
             }
+
+            let is_wrapper =
+                matches!(&*name, "__enter__" | "__exit__" | "__aenter__" | "__aexit__");
+            if !is_wrapper {
+                break;
+            }
+
+            if !site.is_wrapped {
+                site.wrapper = weak_receiver(&frame, &code);
+                site.is_wrapped = true;
+            }
+            next = Some(frame.getattr(intern!(py, "f_back"))?);
         }
 
         Ok(site)
@@ -132,6 +144,7 @@ fn is_starting_with(frame: &Bound<'_, PyAny>, code: &Bound<'_, PyAny>) -> PyResu
     let bytecode = code.getattr(intern!(py, "co_code"))?.cast_into::<PyBytes>()?;
     let executed = bytecode.as_bytes().get(..=offset.unsigned_abs()).unwrap_or_default();
 
+    // An instruction is two bytes: its opcode and its argument.
     for opcode in executed.iter().step_by(2).rev() {
         let name = names.get(usize::from(*opcode)).map_or("", String::as_str);
         match name {
