@@ -25,11 +25,11 @@ pub(crate) async fn example(store: &str) -> Outcome {
     tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layer))?;
 
     let locks = fencelock::connect(store).await?;
-    let request = async {
+    let handler = async {
         let charge = |_held| async { 42 }.instrument(tracing::info_span!("charge"));
         locks.mutex("invoice:42").run(charge).await
     };
-    let receipt = request.instrument(tracing::info_span!("request")).await?;
+    let receipt = handler.instrument(tracing::info_span!("request")).await?;
 
     locks.close().await;
     provider.force_flush()?;

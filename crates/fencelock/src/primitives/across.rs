@@ -237,15 +237,16 @@ async fn raise_all(
     const ROUNDS_MAX: usize = 4;
 
     for _ in 0..ROUNDS_MAX {
-        let mut ahead = None;
+        // This stays `None` unless a part has stored a higher token.
+        let mut highest_record = None;
         for guard in guards {
             if guard.fencing_token() != Some(largest) {
                 let record = raise(guard, largest, end).await?;
-                ahead = ahead.max(record);
+                highest_record = highest_record.max(record);
             }
         }
 
-        let Some(record) = ahead else {
+        let Some(record) = highest_record else {
             return Ok(largest);
         };
 
@@ -258,6 +259,20 @@ async fn raise_all(
 
     let what = "could not agree on one fencing token for all slots";
     Err(Error::new(ErrorKind::Internal, what))
+}
+
+/// Returns the deadline of one request to write a fencing token, in a wait that lasts until `end`.
+fn raise_deadline(guard: &Guard, end: Moment) -> Moment {
+    let timeouts = guard.context().timeouts();
+
+    let is_single_attempt = end == Moment::START;
+    let cutoff = if is_single_attempt {
+        Moment::NEVER
+    } else {
+        end.max(timeouts.now()).saturating_add(timeouts.overrun())
+    };
+
+    timeouts.repeatable(guard.deadline().min(cutoff))
 }
 
 /// Writes a fencing token to one part. Returns the stored token if that is higher.
@@ -274,12 +289,7 @@ async fn raise(
     loop {
         guard.check_live()?;
 
-        let timeouts = context.timeouts();
-        let cutoff = match end {
-            Moment::START => Moment::NEVER,
-            end => end.max(timeouts.now()).saturating_add(timeouts.overrun()),
-        };
-        let by = timeouts.repeatable(guard.deadline().min(cutoff));
+        let by = raise_deadline(guard, end);
         let response = context.call(context.store.raise_fence(&request, by)).await;
 
         match response.result.map(|reply| reply.answer) {

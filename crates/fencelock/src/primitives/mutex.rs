@@ -481,13 +481,13 @@ impl Mutex {
         Fut: Future<Output = T>,
     {
         let running = RunSpan::begin(self);
-        let work = async {
+        let lock_and_work = async {
             let guard = self.lock().await?;
             running.granted(guard.own_fence());
             scope::run(guard, work).await
         };
 
-        let result = running.span().within(work).await;
+        let result = running.span().within(lock_and_work).await;
         running.ended(result)
     }
 

@@ -52,14 +52,14 @@ impl<G> Queued<G> {
         let result = span.within(entry.take(&mut wait)).await;
         drop(wait);
 
-        let granted = match result.transpose() {
-            // The request is queued.
-            None => None,
-            Some(result) => {
-                let result = result.and_then(|guard| plan.accept(guard));
-                Some(trace.waited(result)?)
-            }
-        };
+        // A request that is still queued has no outcome, and its trace continues.
+        let mut granted = None;
+        if let Some(outcome) = result.transpose() {
+            let accepted = outcome.and_then(|guard| plan.accept(guard));
+            let guard = trace.waited(accepted)?;
+            granted = Some(guard);
+        }
+
         Ok(Self { mutex: mutex.clone(), plan, entry, granted, wrap: Box::new(wrap), trace })
     }
 

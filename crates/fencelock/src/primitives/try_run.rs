@@ -60,7 +60,7 @@ impl Mutex {
         Fut: Future<Output = T>,
     {
         let running = RunSpan::begin(self);
-        let work = async {
+        let lock_and_work = async {
             let guard = match self.try_lock().await? {
                 Attempt::Granted(guard) => guard,
                 Attempt::Busy(busy) => return Ok(Attempt::Busy(busy)),
@@ -69,7 +69,7 @@ impl Mutex {
             scope::run(guard, work).await.map(Attempt::Granted)
         };
 
-        let result = running.span().within(work).await;
+        let result = running.span().within(lock_and_work).await;
         running.tried(result)
     }
 }

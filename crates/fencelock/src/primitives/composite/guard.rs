@@ -137,11 +137,12 @@ impl CompositeGuard {
     pub(crate) async fn finish<T>(self, output: T) -> Result<T, Error> {
         self.check_live()?;
 
-        let first =
+        // The release consumes the guards, so keep what an error needs from the first one.
+        let age_and_store =
             self.guards().first().map(|guard| (guard.age(), guard.context().display.clone()));
         let parts = self.held().parts;
-        let error = |reason| {
-            if let Some((age, store)) = first
+        let loss_error = |reason| {
+            if let Some((age, store)) = age_and_store
                 && let Some(part) = parts.first()
             {
                 Error::lost(reason, Some(age)).with_lock(part.names(), &store)
@@ -151,7 +152,7 @@ impl CompositeGuard {
         };
 
         let released = self.release().await;
-        check_released(released, &parts, error).await?;
+        check_released(released, &parts, loss_error).await?;
         Ok(output)
     }
 

@@ -185,10 +185,12 @@ impl Composite {
         Fut: Future<Output = T>,
     {
         let guard = self.lock().await?;
+
         let held = guard.held();
         let work = || work(held.clone());
-        let output = scope::scoped(guard.begin_work(), work, || held.loss(), held.lost()).await;
-        let output = output.map_err(|reason| guard.error(reason))?;
+        let done = scope::scoped(guard.begin_work(), work, || held.loss(), held.lost()).await;
+
+        let output = done.map_err(|reason| guard.error(reason))?;
         guard.finish(output).await
     }
 

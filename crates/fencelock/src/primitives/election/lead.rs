@@ -70,18 +70,18 @@ pub(super) async fn lead_until<T>(
 
         let cell = Arc::clone(guard.cell());
         let work = &mut work;
-        let mut term = pin!(term(guard, &info, |leading| async move { work(leading).await }));
+        let mut running = pin!(term(guard, &info, |leading| async move { work(leading).await }));
         rt::select! {
             biased;
             () = &mut shutdown => {}
-            ended = &mut term => match ended.result() {
+            ended = &mut running => match ended.result() {
                 Some(result) => return result.map(Some),
                 None => continue,
             },
         }
 
         cell.set_revoked();
-        return term.await.last_result();
+        return running.await.last_result();
     }
 }
 
@@ -92,9 +92,9 @@ where
 {
     let broke = AtomicBool::new(false);
     let running = scope::run(guard, |held| {
-        let work = work(Leading::new(held, Arc::clone(info)));
+        let working = work(Leading::new(held, Arc::clone(info)));
         async {
-            let flow = work.await;
+            let flow = working.await;
             broke.store(flow.is_break(), Ordering::Relaxed);
             flow
         }

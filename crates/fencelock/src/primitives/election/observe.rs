@@ -240,20 +240,23 @@ impl Poller {
 
     /// Sets the time of the next poll, and ends the observation after a final error.
     fn schedule_next_poll(&mut self, seen: &Result<Option<HolderView>, Error>) {
-        let delay = match seen {
+        match seen {
             Ok(holder) => {
                 self.failures = 0;
                 let lease_end = holder.as_ref().and_then(|holder| holder.remaining);
-                next_poll_delay(self.interval, lease_end, rt::chance())
+                self.poll_after(self.interval, lease_end);
             }
             Err(error) => {
                 self.over = is_final(error);
                 self.failures = self.failures.saturating_add(1);
                 let pause = failure_pause(self.interval, self.failures);
-                next_poll_delay(pause, None, rt::chance())
+                self.poll_after(pause, None);
             }
-        };
+        }
+    }
 
+    fn poll_after(&mut self, pause: Duration, lease_end: Option<Duration>) {
+        let delay = next_poll_delay(pause, lease_end, rt::chance());
         self.poll_at = self.client.clock().now().saturating_add(delay);
     }
 
