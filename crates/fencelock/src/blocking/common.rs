@@ -121,9 +121,9 @@ macro_rules! shared_leak {
             /// Same as [`Guard::leak`](super::Guard::leak).
             pub fn leak(self) -> Result<$crate::blocking::TokenLease, $crate::types::Error> {
                 let Self { inner, driver } = self;
-                let left = driver.wait(inner.leak());
-                let left = left.unwrap_or_else($crate::blocking::in_child::InChild::in_child)?;
-                Ok($crate::blocking::TokenLease::of(left, &driver))
+                let answer = driver.wait(inner.leak());
+                let lease = answer.unwrap_or_else($crate::blocking::in_child::InChild::in_child)?;
+                Ok($crate::blocking::TokenLease::of(lease, &driver))
             }
         }
     };
@@ -161,11 +161,12 @@ macro_rules! revoked_within {
             /// is lost first.
             #[must_use]
             pub fn revoked_within(&self, span: std::time::Duration) -> bool {
-                let requested = self.inner.revoked();
+                let revoked = self.inner.revoked();
                 let lost = self.inner.lost();
-                let requested = $crate::blocking::common::before(requested, lost);
-                let requested = fencelock_store::rt::timeout(span, requested);
-                self.driver.wait(requested).flatten().unwrap_or(false)
+                let revoked_first = $crate::blocking::common::before(revoked, lost);
+
+                let limited = fencelock_store::rt::timeout(span, revoked_first);
+                self.driver.wait(limited).flatten().unwrap_or(false)
             }
         }
     };

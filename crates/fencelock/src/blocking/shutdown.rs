@@ -3,7 +3,7 @@
 use std::{
     future::poll_fn,
     panic,
-    sync::mpsc::{self, RecvTimeoutError},
+    sync::mpsc::{self, Receiver, RecvTimeoutError},
     task::Poll,
     thread,
     time::Duration,
@@ -37,20 +37,11 @@ pub(super) fn watching<T>(
 ) -> Result<(T, bool), Error> {
     thread::scope(|scope| {
         let (running, ended) = mpsc::channel::<()>();
-        let mut watch = move || {
-            while ended.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                if shutdown() {
-                    cell.set_revoked();
-                    return true;
-                }
-            }
-            false
-        };
 
         let starting = fork::delay();
         let thread_main = move || {
             drop(starting);
-            let was_requested = watch();
+            let was_requested = watch(&mut shutdown, cell, &ended);
             fork::delay_until_thread_ends();
             was_requested
         };
@@ -69,4 +60,15 @@ pub(super) fn watching<T>(
             Err(payload) => panic::resume_unwind(payload),
         }
     })
+}
+
+/// Revokes `cell` once `shutdown` returns `true`. Returns `false` if the term ends first.
+fn watch(shutdown: &mut impl FnMut() -> bool, cell: &LeaseCell, ended: &Receiver<()>) -> bool {
+    while ended.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        if shutdown() {
+            cell.set_revoked();
+            return true;
+        }
+    }
+    false
 }
