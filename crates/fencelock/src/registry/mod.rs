@@ -92,6 +92,7 @@ impl Registry {
     /// Creates a registry with the given settings. See [`Client::registry`].
     #[must_use]
     pub fn new(client: Client, prefix: impl Into<String>, settings: RegistrySettings) -> Self {
+        // The field is public, so it may be below the minimum that its setter applies.
         let settings = settings.expire_evict_idle(settings.expire_evict_idle);
         let (alive, _) = rt::sync::watch::channel(());
         let locks = Mutex::default();

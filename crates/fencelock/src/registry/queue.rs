@@ -59,10 +59,13 @@ impl Queue {
 
         let handle = match entered {
             Ok(handle) => handle,
-            Err(handle) if handle.admitted(context, &(), end).await => handle,
             Err(handle) => {
-                handle.leave();
-                return Ok(Place(handle));
+                let is_admitted = handle.admitted(context, &(), end).await;
+                if !is_admitted {
+                    handle.leave();
+                    return Ok(Place(handle));
+                }
+                handle
             }
         };
         let place = Place(handle);
