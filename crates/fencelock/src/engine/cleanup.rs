@@ -117,6 +117,7 @@ fn ended(why: &NotHeld) -> Released {
 /// room in the window, the keeper sends the first release too.
 pub(crate) fn release_unconfirmed(context: &Arc<Context>, job: Job, window: Option<WindowSlot>) {
     if rt::runtime_id().is_none() {
+        // Without a runtime, no task can send the release in this slot, so free it at once.
         drop(window);
         context.keeper.push(job);
         return;

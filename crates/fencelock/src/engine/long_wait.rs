@@ -7,19 +7,6 @@ use fencelock_core::{Moment, Names};
 use super::context::Context;
 use crate::types::{Wait, rounded};
 
-/// Warnings about one lock are this many times `warn_after` apart.
-const SILENCE: u32 = 10;
-
-impl Wait {
-    /// The default of `warn_after`.
-    #[doc(hidden)] // For the command line's wait log.
-    pub const WARN_AFTER: Duration = Duration::from_secs(30);
-
-    /// The default time between warnings about one lock.
-    #[doc(hidden)] // For the command line's wait log.
-    pub const WARN_EVERY: Duration = Self::WARN_AFTER.saturating_mul(SILENCE);
-}
-
 /// When one call next reports its wait.
 #[derive(Clone, Copy)]
 pub(crate) struct LongWait {
@@ -53,7 +40,7 @@ impl LongWait {
             return;
         }
 
-        let next = now.saturating_add(context.settings.warn_after.saturating_mul(SILENCE));
+        let next = now.saturating_add(context.settings.warn_after.saturating_mul(Wait::SILENCE));
         let silence = context.silent_until.note_unless(names, next, |until| now < *until);
         self.due = silence.unwrap_or(next);
 

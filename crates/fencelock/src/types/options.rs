@@ -17,6 +17,17 @@ pub enum Wait {
 }
 
 impl Wait {
+    /// The default of `warn_after`.
+    #[doc(hidden)] // For the command line's wait log.
+    pub const WARN_AFTER: Duration = Duration::from_secs(30);
+
+    /// The default time between warnings about one lock.
+    #[doc(hidden)] // For the command line's wait log.
+    pub const WARN_EVERY: Duration = Self::WARN_AFTER.saturating_mul(Self::SILENCE);
+
+    /// Warnings about one lock are this many times `warn_after` apart.
+    pub(crate) const SILENCE: u32 = 10;
+
     /// Returns the limit, or `None` if there is none.
     pub(crate) const fn limit(self) -> Option<Duration> {
         match self {

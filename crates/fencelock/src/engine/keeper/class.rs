@@ -47,7 +47,11 @@ fn shortest(class: u32) -> Duration {
 /// Rounds `moment` down by up to 1/1024 of the TTL, unless the result has passed. Renewing that
 /// early is harmless, and two million leases then share a few thousand buckets.
 fn coarse(class: u32, moment: Moment, now: Moment) -> Moment {
-    let grain = (1_000_000 << class) >> 10;
+    const NANOS_PER_MILLI: u64 = 1_000_000;
+    const GRAINS_PER_TERM: u64 = 1_024;
+
+    let shortest_term = NANOS_PER_MILLI << class;
+    let grain = shortest_term / GRAINS_PER_TERM;
     let nanos = moment.as_nanos();
     let earlier = Moment::from_nanos(nanos - nanos % grain);
     if earlier > now { earlier } else { moment }
@@ -82,9 +86,10 @@ impl Class {
     /// Moves due and nearly due leases to `ready`.
     pub(super) fn collect_due(&mut self, class: u32, slab: &mut Slab, now: Moment) {
         let soon = now.saturating_add(shortest(class) / Self::SLACK_DIVISOR);
-        let along = if self.waiting.first() <= now { soon } else { now };
+        let collect_until = if self.waiting.first() <= now { soon } else { now };
 
-        while let Some((_, timer)) = self.exact.pop(now).or_else(|| self.waiting.pop(along)) {
+        while let Some((_, timer)) = self.exact.pop(now).or_else(|| self.waiting.pop(collect_until))
+        {
             match slab.at(timer) {
                 Some(slot) => self.ready.insert(coarse(class, slot.end(), now), timer),
                 None => slab.dropped(),

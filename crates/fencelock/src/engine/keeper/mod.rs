@@ -176,6 +176,7 @@ impl Keeper {
     pub(crate) fn reschedule(&self, cell: &LeaseCell) {
         let Some(context) = self.context.get().and_then(Weak::upgrade) else { return };
         let schedule = context.schedule();
+        // Only the schedule is needed, so do not keep the context alive while waiting for the mutex.
         drop(context);
 
         let mut state = self.state();

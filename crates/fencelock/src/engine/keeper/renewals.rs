@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use fencelock_core::{LossReason, Moment, RenewRequest, Renewed};
+use fencelock_core::{LossReason, Moment, RenewRequest, RenewalSchedule, Renewed};
 use fencelock_store::{StoreError, rt};
 
 use super::{leases::Due, slab::LeaseRef, timers::Timer};
 use crate::{
-    engine::context::{Context, loss_reason},
+    engine::context::{Context, Response, loss_reason},
     lease::{LeaseCell, Patience, Renewal, Step, Timing},
     types::{Error, rounded},
 };
@@ -37,25 +37,24 @@ impl Batch {
         let mut completion =
             Completion { context: Arc::clone(context), batch_class: due.batch_class, timings };
 
-        let mut leases = due.leases;
-        let mut requests = Vec::with_capacity(leases.len());
+        let mut leases = Vec::with_capacity(due.leases.len());
+        let mut requests = Vec::with_capacity(due.leases.len());
         let expected = context.timeouts().expected_reply();
         let mut patience = None;
-        leases.retain(|kept| {
+        for kept in due.leases {
             match kept.cell.step(schedule, expected, now) {
-                Step::Renew(request, own) => {
+                Step::Renew(request, own_patience) => {
                     // The lease that ends soonest comes first.
-                    patience.get_or_insert(own);
+                    patience.get_or_insert(own_patience);
                     requests.push(request);
-                    return true;
+                    leases.push(kept);
                 }
                 Step::Wait(timing) => completion.timings.push((kept.timer, timing)),
                 Step::Expired => context.lose(&kept.cell, LossReason::Expired),
                 // The thread that ended the lease removes it.
                 Step::Over => {}
             }
-            false
-        });
+        }
 
         Some(Self { leases, requests, patience: patience?, completion })
     }
@@ -67,22 +66,36 @@ impl Batch {
         context.keeper.count_renewals(self.requests.len());
 
         let Patience { overdue, by } = self.patience;
-        let call = context.call_at(sent, context.store.renew(&self.requests, by));
-        rt::pin!(call);
-
         let overdue = if overdue < by { overdue } else { Moment::NEVER };
-        let prompt = context.clock.timeout_at(overdue, call.as_mut()).await;
-        let is_prompt = prompt.is_some();
-        let response = match prompt {
-            Some(response) => response,
-            None => {
+        let mut was_overdue = false;
+        let response = {
+            let call = context.call_at(sent, context.store.renew(&self.requests, by));
+            rt::pin!(call);
+
+            if let Some(response) = context.clock.timeout_at(overdue, call.as_mut()).await {
+                response
+            } else {
+                was_overdue = true;
                 self.report_overdue(sent, overdue);
                 // Let other batches and this one's retries start meanwhile.
-                context.keeper.finished(self.completion.batch_class.take(), &[], overdue);
+                let batch_class = self.completion.batch_class.take();
+                context.keeper.finished(batch_class, &[], overdue);
                 call.await
             }
         };
 
+        self.apply(response, schedule, was_overdue);
+    }
+
+    /// Applies each result of the batch to its lease.
+    fn apply(
+        &mut self,
+        response: Response<Vec<Renewed>>,
+        schedule: RenewalSchedule,
+        was_overdue: bool,
+    ) {
+        let context = &self.completion.context;
+        let sent = response.sent;
         let (answers, failure) = match response.result {
             Ok(reply) => (reply.answer, None),
             Err(error) => {
@@ -98,18 +111,18 @@ impl Batch {
             match answer {
                 Renewed::Extended { remaining, waiting, revoked, .. } => {
                     cell.learn(waiting, revoked);
-                    match cell.renewed(request.ttl, remaining, response.sent, context.clock.now()) {
+                    match cell.renewed(request.ttl, remaining, sent, context.clock.now()) {
                         Renewal::Done => {
                             self.completion.timings.push((kept.timer, cell.timing(schedule)));
                         }
                         // A loss is final, so the extended lease is released.
-                        Renewal::Late => lose(&context, cell, LossReason::Expired),
+                        Renewal::Late => lose(context, cell, LossReason::Expired),
                         Renewal::Over => {}
                     }
                 }
-                Renewed::NotHeld(why) => lose(&context, cell, loss_reason(&why)),
+                Renewed::NotHeld(why) => lose(context, cell, loss_reason(&why)),
                 // The retry timer was set when the batch started.
-                _ if !is_prompt && failure.is_some() => {}
+                _ if was_overdue && failure.is_some() => {}
                 _ => {
                     let error = failure.clone().unwrap_or_else(Error::unconfirmed_renewal);
                     cell.renewal_failed(error, sent, context.clock.now());
