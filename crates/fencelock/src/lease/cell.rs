@@ -84,6 +84,22 @@ pub(super) struct Tracked {
     pub(super) shortenings: Shortenings,
 }
 
+impl Tracked {
+    /// Adds a clock step to the total. Returns `false` if the total already includes it.
+    fn record_step(&mut self, by: Duration, seen: Moment) -> bool {
+        let mut total = by;
+        if let Some((earlier, last_seen)) = self.stepped {
+            if last_seen >= seen {
+                return false;
+            }
+            total = total.saturating_add(earlier);
+        }
+
+        self.stepped = Some((total, seen));
+        true
+    }
+}
+
 /// The state of a lease when its release began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
@@ -218,12 +234,10 @@ impl LeaseCell {
     pub(crate) fn clock_stepped(&self, by: Duration, seen: Moment) -> bool {
         let now = self.clock.now();
         self.change(|tracked| {
-            let total = match tracked.stepped {
-                Some((_, known)) if known >= seen => return false,
-                Some((earlier, _)) => by.saturating_add(earlier),
-                None => by,
-            };
-            tracked.stepped = Some((total, seen));
+            let is_new = tracked.record_step(by, seen);
+            if !is_new {
+                return false;
+            }
 
             let lease = &mut tracked.lease;
             if lease.state().is_final() || lease.last_success() >= seen {
@@ -231,11 +245,18 @@ impl LeaseCell {
             }
 
             let left = lease.deadline().saturating_since(now).saturating_sub(by);
-            let Ok(rest) = Ttl::new(left) else { return left < Ttl::MIN.as_duration() };
+            if left < Ttl::MIN.as_duration() {
+                return true;
+            }
+            let Ok(rest) = Ttl::new(left) else {
+                // More than the longest TTL remains.
+                return false;
+            };
             if self.drift.validity(rest.as_duration()).is_zero() {
                 return true;
             }
 
+            // Later renewals still ask for the whole TTL.
             let ttl = lease.ttl();
             lease.handle_shortening(rest, now);
             lease.set_ttl(ttl);

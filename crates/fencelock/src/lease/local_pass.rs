@@ -138,12 +138,12 @@ impl LocalPass {
         let mut state = self.state();
 
         let turn = now.saturating_since(state.turn_began);
-        let within = if self.is_contended() {
+        let has_turn_left = if self.is_contended() {
             state.passes < MOST_PASSES && turn < LONGEST_TURN.min(ttl.as_duration() / 2)
         } else {
             turn < ttl.as_duration() / 2
         };
-        if ended || !within {
+        if ended || !has_turn_left {
             return None;
         }
 
@@ -185,8 +185,10 @@ impl LocalPass {
     /// Records the result of a reservation, successful or not.
     pub(crate) fn range_reserved(&self, requested: u32, last: Option<FencingToken>) {
         let mut state = self.state();
-        if last > state.last_fence {
-            state.last_fence = last;
+        if let Some(last) = last
+            && state.last_fence.is_none_or(|known| last > known)
+        {
+            state.last_fence = Some(last);
             state.range = requested;
             state.next_range = Some(requested.saturating_mul(2).min(LARGEST_RANGE));
         } else {

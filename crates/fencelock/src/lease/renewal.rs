@@ -75,22 +75,36 @@ impl LeaseCell {
     }
 
     fn timing_of(&self, tracked: &Tracked, schedule: RenewalSchedule) -> Timing {
-        let Tracked { lease, last_try, .. } = tracked;
-        let end = lease.deadline();
-        let failover = self.unconfirmed_since(lease);
-
-        let due = match self.info.renewal {
-            Renew::Auto if tracked.is_detaching => end,
-            // Confirm the lease immediately. Retries follow the usual schedule.
-            Renew::Auto if *last_try < failover => failover.unwrap_or(end).min(end),
-            // No renewal would move the end.
-            Renew::Auto if lease.is_at_limit() && failover.is_none() => end,
-            // Use the earliest retry time; the keeper picks the actual one.
-            Renew::Auto => schedule.next(lease, *last_try, u32::MAX).unwrap_or(end).min(end),
-            Renew::Manual => end,
+        let end = tracked.lease.deadline();
+        let due = match self.next_renewal(tracked, schedule) {
+            Some(renewal) => renewal.min(end),
+            None => end,
         };
 
-        Timing { due, end, term: lease.term(), keys: self.info.names.len() }
+        Timing { due, end, term: tracked.lease.term(), keys: self.info.names.len() }
+    }
+
+    /// Returns when the keeper should next renew the lease, if at all.
+    fn next_renewal(&self, tracked: &Tracked, schedule: RenewalSchedule) -> Option<Moment> {
+        let lease = &tracked.lease;
+        let failover = self.unconfirmed_since(lease);
+        if self.info.renewal == Renew::Manual || tracked.is_detaching {
+            return None;
+        }
+
+        if let Some(failover) = failover {
+            // Confirm the lease immediately. Retries follow the usual schedule.
+            let has_tried_since = tracked.last_try.is_some_and(|tried_at| tried_at >= failover);
+            if !has_tried_since {
+                return Some(failover);
+            }
+        } else if lease.is_at_limit() {
+            // No renewal would move the end.
+            return None;
+        }
+
+        // Use the earliest retry time; the keeper picks the actual one.
+        schedule.next(lease, tracked.last_try, u32::MAX)
     }
 
     /// Returns the action for `now`. A renewal that is nearly due counts as due. `expected` is how
@@ -191,18 +205,19 @@ impl LeaseCell {
             tracked.tries = 0;
             tracked.renewal_error = None;
 
-            // If nothing remains, the next renewal is due immediately.
-            let left = tracked.trusted_part(left, sent);
-
-            if left >= Ttl::MIN.as_duration() {
-                let mut renewed = tracked.lease.clone();
-                renewed.handle_renewed(left, sent, now);
-                // A reader may have seen the lease expire since `now`.
-                if !self.move_deadline(tracked.lease.deadline(), renewed.deadline()) {
-                    return Renewal::Late;
-                }
-                tracked.lease = renewed;
+            let trusted = tracked.trusted_part(left, sent);
+            if trusted < Ttl::MIN.as_duration() {
+                // The lease stays as it was, so the next renewal is due immediately.
+                return Renewal::Done;
             }
+
+            let mut renewed = tracked.lease.clone();
+            renewed.handle_renewed(trusted, sent, now);
+            // A reader may have seen the lease expire since `now`.
+            if !self.move_deadline(tracked.lease.deadline(), renewed.deadline()) {
+                return Renewal::Late;
+            }
+            tracked.lease = renewed;
             Renewal::Done
         })
     }

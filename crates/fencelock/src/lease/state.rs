@@ -21,27 +21,33 @@ const REASONS: [LossReason; 11] = [
     LossReason::NoProgress,
 ];
 
+const HELD: u8 = 0;
+const SUSPECT: u8 = 1;
+const RELEASED: u8 = 2;
+/// The code of a lost lease is this plus the index of its reason in [`REASONS`].
+const FIRST_LOST: u8 = 3;
+
 pub(crate) fn encode(state: LeaseState) -> u8 {
     match state {
-        LeaseState::Held => 0,
-        LeaseState::Suspect => 1,
-        LeaseState::Released => 2,
+        LeaseState::Held => HELD,
+        LeaseState::Suspect => SUSPECT,
+        LeaseState::Released => RELEASED,
         LeaseState::Lost(reason) => {
             let index = REASONS.iter().position(|&known| known == reason).unwrap_or(0);
-            3 + u8::try_from(index).unwrap_or(0)
+            FIRST_LOST + u8::try_from(index).unwrap_or(0)
         }
         // An unknown state must not count as valid.
-        _ => 3,
+        _ => FIRST_LOST,
     }
 }
 
 pub(crate) fn decode(code: u8) -> LeaseState {
     match code {
-        0 => LeaseState::Held,
-        1 => LeaseState::Suspect,
-        2 => LeaseState::Released,
+        HELD => LeaseState::Held,
+        SUSPECT => LeaseState::Suspect,
+        RELEASED => LeaseState::Released,
         other => {
-            let reason = REASONS.get(usize::from(other - 3)).copied();
+            let reason = REASONS.get(usize::from(other - FIRST_LOST)).copied();
             LeaseState::Lost(reason.unwrap_or(LossReason::Expired))
         }
     }
