@@ -18,7 +18,7 @@ pub(crate) async fn if_held(
     action: Action,
 ) -> Result<Conditional, Error> {
     let name = checked(context, name)?;
-    let Some(expected) = &expected.token_hash else {
+    let Some(expected_hash) = &expected.token_hash else {
         return Err(Error::config(
             "the expected holder must come from `inspect`, `list` or `scan`",
         ));
@@ -32,7 +32,9 @@ pub(crate) async fn if_held(
         one_shot::read(context, |by| context.store.inspect(&inspect, by)).await.map_err(named)?;
 
     let proof = match state {
-        Inspection::Held(holder) => holder.proof.filter(|proof| hash(proof.reveal()) == *expected),
+        Inspection::Held(holder) => {
+            holder.proof.filter(|proof| hash(proof.reveal()) == *expected_hash)
+        }
         _ => None,
     };
     let Some(proof) = proof else { return Ok(Conditional::HolderChanged) };

@@ -72,19 +72,15 @@ pub(crate) async fn revoke_within(
         // The last poll starts at the wait limit, so it needs its own timeout.
         let by = context.timeouts().single(Moment::NEVER);
         let response = context.call(context.store.inspect(&request, by)).await;
-        let failure = match response.result {
-            Ok(reply) => match Inspection::of(reply.answer) {
-                Some(Inspection::Held(seen)) if !is_over(&holder, &seen) => {
-                    holder = seen;
-                    None
-                }
-                _ => return Ok(Revoked::Released),
-            },
-            Err(error) if error.is_transient() => Some(error),
+        let mut failure = None;
+        match response.result.map(|reply| Inspection::of(reply.answer)) {
+            Ok(Some(Inspection::Held(seen))) if !is_over(&holder, &seen) => holder = seen,
+            Ok(_) => return Ok(Revoked::Released),
+            Err(error) if error.is_transient() => failure = Some(error),
             Err(error) => {
                 return Err(Error::from_non_acquire(error).with_lock(&names, &context.display));
             }
-        };
+        }
 
         if context.clock.now() >= end {
             return match failure {

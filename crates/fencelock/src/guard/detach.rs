@@ -246,30 +246,39 @@ impl<'a> Exchange<'a> {
             }
 
             let response = context.call(context.store.exchange_token(&self.request, limit)).await;
-            let what = match response.result {
-                Ok(reply) => match reply.answer {
-                    Exchanged::Granted(grant) => return Ok((grant, response.sent)),
-                    Exchanged::NotHeld(why) => {
-                        self.in_flight.count -= 1;
-                        return Err(Failure::NotHeld(loss_reason(&why)));
-                    }
-                    Exchanged::Refused(refusal) => refusal.to_string(),
-                    _ => "unexpected reply from the store".to_owned(),
-                },
-                Err(error) => {
-                    let again = error.is_transient() && error.outcome() == Outcome::Unknown;
-                    if again && let Some(next) = failures.retry_at(context.clock.now(), limit) {
-                        context.clock.sleep_until(next).await;
-                        continue;
-                    }
-                    return Err(Failure::Other(self.failed(error)));
+            let error = match response.result {
+                Ok(reply) => {
+                    let grant = self.answered(reply.answer)?;
+                    return Ok((grant, response.sent));
                 }
+                Err(error) => error,
             };
 
-            self.in_flight.count -= 1;
-            let error = Error::new(ErrorKind::TooLate, what).with_names(&self.request.names);
-            return Err(Failure::Other(error.with_store(&context.display)));
+            let should_repeat = error.is_transient() && error.outcome() == Outcome::Unknown;
+            if should_repeat && let Some(retry_at) = failures.retry_at(context.clock.now(), limit) {
+                context.clock.sleep_until(retry_at).await;
+            } else {
+                return Err(Failure::Other(self.failed(error)));
+            }
         }
+    }
+
+    /// Interprets a reply. A granted copy stays counted, so that `Drop` releases its lease.
+    fn answered(&mut self, answer: Exchanged) -> Result<Grant, Failure> {
+        let failure = match answer {
+            Exchanged::Granted(grant) => return Ok(grant),
+            Exchanged::NotHeld(why) => Failure::NotHeld(loss_reason(&why)),
+            Exchanged::Refused(refusal) => self.too_late(refusal.to_string()),
+            _ => self.too_late("unexpected reply from the store"),
+        };
+
+        self.in_flight.count -= 1;
+        Err(failure)
+    }
+
+    fn too_late(&self, what: impl Into<String>) -> Failure {
+        let error = Error::new(ErrorKind::TooLate, what).with_names(&self.request.names);
+        Failure::Other(error.with_store(&self.context.display))
     }
 
     fn failed(&mut self, error: StoreError) -> Error {

@@ -67,37 +67,21 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
     let turn = cell.end_turn();
     // From here, `close` waits for this release instead of ending the lease.
     let outstanding = Outstanding::new(context, Job::of_lease(cell));
-    let ending = cell.releasing();
-    context.keeper.remove(cell);
-
-    let lost = match ending {
-        Ending::Expired(reason) => {
-            context.report_loss(cell, reason);
-            Some(reason)
-        }
-        Ending::WasLost(reason) => Some(reason),
-        Ending::WasHeld | Ending::WasReleased => None,
-    };
-    if cell.info.names.len() == 1 {
-        match lost {
-            Some(LossReason::Taken | LossReason::Foreign) => return Ok(Released::Taken),
-            Some(LossReason::Disappeared | LossReason::ExpiredAtStore | LossReason::Released) => {
-                return Ok(Released::Expired);
-            }
-            _ => {}
-        }
+    let lost = end_lease(context, cell);
+    if let Some(released) = known_result(cell, lost) {
+        return Ok(released);
     }
 
     let mut unfinished = Unfinished { context, cell, is_over: false, _outstanding: outstanding };
     let request = cell.release_request();
-    let released = {
+    let result = {
         let sending = try_send(context, &request, cell.limits.min_hold_end());
         rt::pin!(sending);
         // Wake the next local waiter once the release is sent, without waiting for the reply.
         let early = rt::once(sending.as_mut()).await;
         drop(turn);
         match early {
-            Some(released) => released,
+            Some(result) => result,
             None => sending.await,
         }
     };
@@ -105,25 +89,61 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
     // The store may forget the token at the next grant. A late copy of the acquire could then be
     // granted or queued, so the keeper must continue.
     let stray = cell.info.stray.is_some();
-    let confirmed = released.as_ref().is_ok_and(|released| *released != Released::Unknown);
+    let confirmed = result.as_ref().is_ok_and(|released| *released != Released::Unknown);
     if (confirmed && !stray) || lost == Some(LossReason::Closed) {
         unfinished.is_over = true;
     }
 
-    let released = released.map_err(|error| {
-        tracing::warn!(
-            lock = %request.names, store = %context.display, %error,
-            "failed to release a lock; it will expire with its ttl"
-        );
-        Error::unreleased(error).with_lock(&request.names, &context.display)
-    })?;
+    match result {
+        Ok(released) => Ok(with_earlier_loss(released, lost)),
+        Err(error) => {
+            tracing::warn!(
+                lock = %request.names, store = %context.display, %error,
+                "failed to release a lock; it will expire with its ttl"
+            );
+            Err(Error::unreleased(error).with_lock(&request.names, &context.display))
+        }
+    }
+}
 
-    Ok(match (released, lost) {
-        // An earlier loss stands, even if the store still had the lease.
+/// Ends the lease's validity and stops tracking it. Returns the reason if it was already lost.
+fn end_lease(context: &Context, cell: &LeaseCell) -> Option<LossReason> {
+    let ending = cell.releasing();
+    context.keeper.remove(cell);
+
+    match ending {
+        Ending::Expired(reason) => {
+            context.report_loss(cell, reason);
+            Some(reason)
+        }
+        Ending::WasLost(reason) => Some(reason),
+        Ending::WasHeld | Ending::WasReleased => None,
+    }
+}
+
+/// Returns the result of a release that needs no request, because the store has reported the loss.
+fn known_result(cell: &LeaseCell, lost: Option<LossReason>) -> Option<Released> {
+    // Part of a set may still be held.
+    if cell.info.names.len() != 1 {
+        return None;
+    }
+
+    match lost? {
+        LossReason::Taken | LossReason::Foreign => Some(Released::Taken),
+        LossReason::Disappeared | LossReason::ExpiredAtStore | LossReason::Released => {
+            Some(Released::Expired)
+        }
+        _ => None,
+    }
+}
+
+/// Corrects the store's answer: an earlier loss stands, even if the store still had the lease.
+fn with_earlier_loss(released: Released, lost: Option<LossReason>) -> Released {
+    match (released, lost) {
         (Released::Held, Some(_)) => Released::Expired,
         (Released::Expired, Some(LossReason::Taken | LossReason::Foreign)) => Released::Taken,
-        (released, _) => released,
-    })
+        _ => released,
+    }
 }
 
 /// Retries a release for up to two seconds. Fails on a refusal or without a reply.
@@ -147,14 +167,14 @@ pub(crate) async fn try_send(
         drop(slot);
 
         unsure |= error.outcome() == Outcome::Unknown;
-        let next = failures.retry_at(context.clock.now(), end);
-        let next = match next {
-            Some(next) if error.is_transient() => next,
-            _ => return Err(context.last_cause(error, previous, end)),
-        };
-
-        previous = Some(error);
-        context.clock.sleep_until(next).await;
+        if let Some(retry_at) = failures.retry_at(context.clock.now(), end)
+            && error.is_transient()
+        {
+            previous = Some(error);
+            context.clock.sleep_until(retry_at).await;
+        } else {
+            return Err(context.last_cause(error, previous, end));
+        }
     }
 }
 

@@ -34,9 +34,9 @@ impl Guard {
 
         let found = stored_ttl(self.context(), self.cell().renew_request()).await;
         match found {
-            Ok(Ok(left)) if self.is_valid() => Ok(Some(left)),
-            Ok(Ok(_)) => Ok(None),
-            Ok(Err(reason)) => {
+            Ok(Stored::Held(left)) if self.is_valid() => Ok(Some(left)),
+            Ok(Stored::Held(_)) => Ok(None),
+            Ok(Stored::Lost(reason)) => {
                 self.context().lose(self.cell(), reason);
                 Ok(None)
             }
@@ -144,7 +144,8 @@ impl TokenLease {
         self.context.check_open()?;
 
         match stored_ttl(&self.context, self.renew_request(Ttl::MIN)).await {
-            Ok(found) => Ok(found.ok()),
+            Ok(Stored::Held(left)) => Ok(Some(left)),
+            Ok(Stored::Lost(_)) => Ok(None),
             Err(error) => {
                 Err(Error::from_non_acquire(error).with_lock(self.names(), &self.context.display))
             }
@@ -197,12 +198,9 @@ async fn shorten(context: &Context, lease: &RenewRequest, limit: Moment) -> Stor
 }
 
 /// Returns the shortest ttl of the lease's names, or the reason why it is not held.
-async fn stored_ttl(
-    context: &Context,
-    mut lease: RenewRequest,
-) -> Result<Result<Duration, LossReason>, StoreError> {
+async fn stored_ttl(context: &Context, mut lease: RenewRequest) -> Result<Stored, StoreError> {
     match inspected_ttl(context, &lease, Evidence::Confirmed).await {
-        Ok(Some(left)) => return Ok(Ok(left)),
+        Ok(Some(left)) => return Ok(Stored::Held(left)),
         Ok(None) => {}
         // The unconfirmed holder may be another one, and a loss needs no confirmation.
         Err(error) if error.kind() == StoreErrorKind::NotAcknowledged => {
@@ -220,10 +218,17 @@ async fn stored_ttl(
     let by = context.timeouts().single(Moment::NEVER);
     let reply = context.renew(&lease, by).await.result?;
     match reply.answer {
-        Renewed::Extended { remaining, .. } => Ok(Ok(remaining)),
-        Renewed::NotHeld(why) => Ok(Err(loss_reason(&why))),
+        Renewed::Extended { remaining, .. } => Ok(Stored::Held(remaining)),
+        Renewed::NotHeld(why) => Ok(Stored::Lost(loss_reason(&why))),
         _ => Err(StoreError::unknown("the store could not confirm that the lock is held")),
     }
+}
+
+/// What the store says about a lease.
+enum Stored {
+    /// The lease has this long to run.
+    Held(Duration),
+    Lost(LossReason),
 }
 
 /// Whether a holder counts only once it would survive a failover.
