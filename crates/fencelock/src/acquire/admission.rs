@@ -172,11 +172,14 @@ async fn wait_or_reenter(
         }
     };
 
-    let Some(result) = rt::first(wait_locally(wait, handle, waiter), reenters).await else {
-        handle.leave();
-        return Ok(());
-    };
-    result
+    match rt::first(wait_locally(wait, handle, waiter), reenters).await {
+        Some(result) => result,
+        // The owner holds the lock, so this task skips the queue.
+        None => {
+            handle.leave();
+            Ok(())
+        }
+    }
 }
 
 /// Waits for a slot until the wait limit, and reports what the tasks at the store have seen.

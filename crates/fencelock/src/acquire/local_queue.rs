@@ -20,7 +20,7 @@ use super::{
     wait_state::WaitState,
 };
 use crate::{
-    engine::{Context, SlotHandle, reserve_more},
+    engine::{Context, Gate, SlotHandle, reserve_more},
     guard::Guard,
     lease::{FIRST_RANGE, LARGEST_RANGE, LeaseCell, LocalQueue, Tenure},
     telemetry::Meter,
@@ -30,23 +30,17 @@ use crate::{
 /// Waits behind this client's other tasks, then at the store.
 pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
     let WaitState { context, plan, .. } = *wait;
-    let (handle, is_head) =
-        match queues.get(plan.names(), Class::Passing).try_enter(&Waiter::Among(1)) {
-            Ok(handle) => (handle, true),
-            Err(handle) => (handle, false),
-        };
-    let mut place = Place::new(context, handle);
-
-    if !is_head && let Some(guard) = place.follow(wait).await? {
+    let mut place = Place::enter(context, queues.get(plan.names(), Class::Passing));
+    if !place.entered_as_head
+        && let Some(guard) = place.follow(wait).await?
+    {
         return Ok(place.hold(guard));
     }
 
-    let Place { handle: Some(handle), entry, .. } = &mut place else {
-        unreachable!("only `hold` takes the handle");
-    };
+    let handle = place.handle.as_ref().expect("only `hold` takes the handle");
     wait.share_with(Arc::clone(handle.gate()));
 
-    let entry = entry.get_or_insert_with(|| Box::new(QueueEntry::new(context, plan)));
+    let entry = place.entry.get_or_insert_with(|| Box::new(QueueEntry::new(context, plan)));
     let guard = {
         let granted = entry.granted(wait);
         rt::pin!(granted);
@@ -63,11 +57,16 @@ struct Place {
     /// `None` once the position is stored in the lease.
     handle: Option<SlotHandle<Queue>>,
     entry: Option<Box<QueueEntry>>,
+    entered_as_head: bool,
 }
 
 impl Place {
-    fn new(context: &Arc<Context>, handle: SlotHandle<Queue>) -> Self {
-        Self { context: Arc::clone(context), handle: Some(handle), entry: None }
+    fn enter(context: &Arc<Context>, queue: Arc<Gate<Queue>>) -> Self {
+        let entered = queue.try_enter(&Waiter::Among(1));
+        let entered_as_head = entered.is_ok();
+        let (Ok(handle) | Err(handle)) = entered;
+
+        Self { context: Arc::clone(context), handle: Some(handle), entry: None, entered_as_head }
     }
 
     /// Waits to inherit the lease, or else to become the head.

@@ -7,7 +7,8 @@ mod claim;
 use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
-    AcquireRequest, ChosenToken, LeaseState, LossReason, Metadata, Mode, Names, Token, Ttl,
+    AcquireRequest, ChosenToken, FencingToken, LeaseState, LossReason, Metadata, Mode, Names,
+    Token, Ttl,
 };
 use fencelock_store::{Capabilities, rt};
 
@@ -143,7 +144,12 @@ impl Plan {
             && request.metadata == info.metadata
             // Otherwise the lease would end with processes unrelated to the next holder.
             && request.binding == info.binding
-            && request.floor <= cell.fencing_token()
+            && self.is_floor_met_by(cell.fencing_token())
+    }
+
+    fn is_floor_met_by(&self, token: Option<FencingToken>) -> bool {
+        let Some(floor) = self.request.floor else { return true };
+        token.is_some_and(|token| token >= floor)
     }
 
     /// Decides whether the caller gets a grant that the store has confirmed.

@@ -264,8 +264,9 @@ impl QueueEntry {
         let Some(claim) = &self.claim else { return Ok(None) };
         let tried_at = self.context.clock.now();
         wait.set_has_turn(true);
-        let Err(mut error) = claim.extend(wait).await else {
-            return Ok(self.claim.take().map(Claim::into_guard));
+        let mut error = match claim.extend(wait).await {
+            Ok(()) => return Ok(self.claim.take().map(Claim::into_guard)),
+            Err(error) => error,
         };
 
         if error.retry() == RetryAdvice::Later {

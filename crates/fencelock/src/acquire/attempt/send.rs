@@ -28,16 +28,10 @@ pub(super) struct Sending {
 }
 
 impl Sending {
-    /// Returns `true` if the request runs on this runtime, and will end in time for `wait`.
-    fn suits(&self, wait: &mut WaitState<'_>) -> bool {
-        let now = wait.context.clock.now();
+    /// Returns `true` if the request has not timed out, and runs on this runtime.
+    fn is_running_here(&self, now: Moment) -> bool {
         // Its connection and timer belong to its runtime, which may be blocked.
-        if self.runtime != rt::runtime_id() || now >= self.by {
-            return false;
-        }
-
-        let own_deadline = wait.begin_request(now);
-        self.by <= own_deadline
+        self.runtime == rt::runtime_id() && now < self.by
     }
 }
 
@@ -81,10 +75,19 @@ impl PendingAcquire {
         self.sending.is_some()
     }
 
-    /// Returns `true` if a request is in flight that `wait` can take over. Otherwise abandons it.
-    pub(crate) fn can_resume(&mut self, wait: &mut WaitState<'_>) -> bool {
+    /// Takes over the request in flight and returns `true`, if it will end in time for `wait`.
+    /// Otherwise abandons it.
+    pub(crate) fn try_resume(&mut self, wait: &mut WaitState<'_>) -> bool {
         let Some(sending) = &self.sending else { return false };
-        if !sending.suits(wait) {
+        let now = wait.context.clock.now();
+        if !sending.is_running_here(now) {
+            self.sending = None;
+            return false;
+        }
+
+        // This may extend the wait's deadline, as it does for a request of its own.
+        let own_deadline = wait.begin_request(now);
+        if sending.by > own_deadline {
             self.sending = None;
             return false;
         }

@@ -67,24 +67,29 @@ async fn send_until_certain(
         }
 
         let response = pending.send(wait).await;
-        let Err(error) = response.result else {
-            return match pending.interpret(response)? {
-                AttemptResult::UsedUp(error) => Ok(AttemptResult::Failed(error)),
-                other => Ok(other),
-            };
+        let error = match response.result {
+            Ok(_) => return pending.interpret(response).map(used_up_as_failed),
+            Err(error) => error,
         };
 
         let limit = wait.deadline.reply_by(&context.timeouts());
         let should_repeat = error.is_transient() && pending.is_uncertain();
-        match failures.retry_at(context.clock.now(), limit) {
-            Some(retry_at) if should_repeat => {
-                previous = Some(error);
-                context.clock.sleep_until(retry_at).await;
-            }
-            _ => {
-                let error = context.last_cause(error, previous, limit);
-                return pending.failed(error).map(AttemptResult::Failed);
-            }
+        if let Some(retry_at) = failures.retry_at(context.clock.now(), limit)
+            && should_repeat
+        {
+            previous = Some(error);
+            context.clock.sleep_until(retry_at).await;
+        } else {
+            let cause = context.last_cause(error, previous, limit);
+            return pending.failed(cause).map(AttemptResult::Failed);
         }
+    }
+}
+
+/// Treats a used-up token as an ordinary failure, because the next attempt has a fresh one anyway.
+fn used_up_as_failed(result: AttemptResult) -> AttemptResult {
+    match result {
+        AttemptResult::UsedUp(error) => AttemptResult::Failed(error),
+        other => other,
     }
 }

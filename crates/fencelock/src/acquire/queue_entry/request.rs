@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use fencelock_core::{AcquireRequest, Queued};
+use fencelock_core::{AcquireRequest, Busy, Queued};
 use fencelock_store::rt;
 
-use super::{QueueEntry, barging, claim::Claim, schedule::Waiter};
+use super::{QueueEntry, barging, claim::Claim};
 use crate::{
     acquire::{
         attempt::PendingAcquire, result::AttemptResult, retake, retry::back_off,
@@ -16,16 +16,39 @@ use crate::{
     types::Error,
 };
 
+/// What a request asked for, as far as it affects the handling of its reply.
+#[derive(Clone, Copy)]
+struct Asked {
+    for_wakeups: bool,
+    to_queue: bool,
+    to_keep_reservations: bool,
+    to_barge: bool,
+    for_spare_tokens: bool,
+}
+
+impl Asked {
+    fn of(request: &AcquireRequest) -> Self {
+        Self {
+            for_wakeups: request.listener.is_some(),
+            to_queue: request.place.is_some(),
+            to_keep_reservations: request.place.is_some_and(|entry| entry.keeps_reservations),
+            to_barge: request.barging,
+            for_spare_tokens: request.reserve > 0,
+        }
+    }
+}
+
 impl QueueEntry {
     /// Sends a request, or resumes the one in flight.
     pub(super) async fn send(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
-        let WaitState { context, plan, .. } = *wait;
+        let context = wait.context;
         context.keeper.start()?;
         let tried_at = context.clock.now();
 
         let is_heartbeat = self.schedule.is_heartbeat();
         let (pending, mailbox) = self.attempt();
-        if !pending.can_resume(wait) {
+        let is_resumed = pending.try_resume(wait);
+        if !is_resumed {
             // A wakeup or a subscription may arrive during the wait for room.
             let admitted = rt::select! {
                 biased;
@@ -46,16 +69,11 @@ impl QueueEntry {
         wait.listen_at(mailbox);
         let result = pending.ask(wait).await?;
 
-        let &AcquireRequest { listener, place, barging: barged, reserve, .. } = pending.request();
+        let asked = Asked::of(pending.request());
         match result {
             AttemptResult::Granted(guard) => {
-                if plan.is_barging() {
-                    let others_wait = guard.cell().local.is_contended() || reserve > 0;
-                    barging::note_grant(context, plan, barged, others_wait);
-                }
-
                 let is_whole = pending.is_whole();
-                self.finish();
+                self.on_granted(wait, &guard, asked);
                 if is_whole {
                     return Ok(Some(guard));
                 }
@@ -66,19 +84,11 @@ impl QueueEntry {
             }
             AttemptResult::Queued(queued, times) => {
                 self.last_request = times;
-                wait.queued(&queued);
-
-                let kept = place.is_some_and(|entry| entry.keeps_reservations);
-                self.on_queued(&self.waiter(wait, listener.is_some()), &queued, kept);
-                if plan.is_barging() {
-                    self.adapt_barging(&queued, barged);
-                }
+                self.on_queued(wait, &queued, asked);
                 retake::if_carried(wait, &queued.busy).await
             }
             AttemptResult::Busy(busy) => {
-                wait.busy(&busy);
-                let waiter = self.waiter(wait, listener.is_some());
-                self.schedule.on_busy(&waiter, place.is_some(), context.clock.now());
+                self.on_busy(wait, &busy, asked);
                 retake::if_carried(wait, &busy).await
             }
             AttemptResult::Failed(error) => {
@@ -131,19 +141,38 @@ impl QueueEntry {
         }
     }
 
-    /// Handles the reply to a request that was queued, and that `kept` a set's reservations or not.
-    fn on_queued(&mut self, waiter: &Waiter<'_>, queued: &Queued, kept: bool) {
+    fn on_granted(&mut self, wait: &WaitState<'_>, guard: &Guard, asked: Asked) {
+        if wait.plan.is_barging() {
+            let others_wait = guard.cell().local.is_contended() || asked.for_spare_tokens;
+            barging::note_grant(wait.context, wait.plan, asked.to_barge, others_wait);
+        }
+        self.finish();
+    }
+
+    fn on_busy(&mut self, wait: &mut WaitState<'_>, busy: &Busy, asked: Asked) {
+        wait.busy(busy);
+        let waiter = self.waiter(wait, asked.for_wakeups);
+        self.schedule.on_busy(&waiter, asked.to_queue, wait.context.clock.now());
+    }
+
+    fn on_queued(&mut self, wait: &mut WaitState<'_>, queued: &Queued, asked: Asked) {
+        wait.queued(queued);
+        let waiter = self.waiter(wait, asked.for_wakeups);
         let names = self.plan.names();
         let now = self.context.clock.now();
-        self.schedule.on_queued(waiter, queued, now, rt::jitter);
+        self.schedule.on_queued(&waiter, queued, now, rt::jitter);
 
-        if kept {
+        if asked.to_keep_reservations {
             self.reservations.on_kept(names, &queued.busy, now, waiter.keep_for);
         } else if names.len() > 1 {
             self.reservations.on_given_up(&queued.busy);
         }
         self.schedule.resend_by(self.reservations.until());
         self.should_subscribe = !waiter.is_subscribed;
+
+        if wait.plan.is_barging() {
+            self.adapt_barging(queued, asked.to_barge);
+        }
     }
 
     fn should_barge(&self) -> bool {
