@@ -32,15 +32,19 @@ impl Token {
     /// Returns the stored form, 32 lower-case hexadecimal digits.
     #[must_use]
     pub fn to_hex(&self) -> [u8; Self::HEX_CHARACTERS] {
-        // With no lookup table or branch, the compiler can vectorise the loop.
+        // With no lookup table, the compiler can vectorise the loop.
         const fn digit(half: u8) -> u8 {
-            half + b'0' + ((half > 9) as u8) * (b'a' - b'9' - 1)
+            const GAP_BEFORE_LETTERS: u8 = b'a' - b'9' - 1;
+            let gap = if half > 9 { GAP_BEFORE_LETTERS } else { 0 };
+            b'0' + half + gap
         }
 
         let mut hex = [0; Self::HEX_CHARACTERS];
         for (index, byte) in self.0.into_iter().enumerate() {
-            hex[2 * index] = digit(byte >> 4);
-            hex[2 * index + 1] = digit(byte & 15);
+            let high = byte >> 4;
+            let low = byte & 0x0f;
+            hex[2 * index] = digit(high);
+            hex[2 * index + 1] = digit(low);
         }
         hex
     }
@@ -51,13 +55,11 @@ impl Token {
     #[must_use]
     pub fn reveal_base64url(&self) -> String {
         let mut text = String::with_capacity(BASE64URL_CHARACTERS);
-        for chunk in self.0.chunks(3) {
-            let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or(0));
-            let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-            for index in 0..=chunk.len() {
-                let sextet = (bits >> (18 - 6 * index)) & 63;
-                text.push(char::from(BASE64URL[sextet as usize]));
-            }
+        let mut bits = u128::from_be_bytes(self.0);
+        for _ in 0..BASE64URL_CHARACTERS {
+            let sextet = (bits >> TOP_SEXTET_SHIFT) as usize;
+            text.push(char::from(BASE64URL[sextet]));
+            bits <<= SEXTET_BITS;
         }
         text
     }
@@ -72,24 +74,19 @@ impl Token {
             return Err(ParseTokenError);
         }
 
-        let mut bits = 0u32;
-        let mut pending_bits = 0;
-        let mut filled = 0;
-        let mut bytes = [0; Self::BYTES];
+        let mut bits = 0_u128;
+        let mut filled_bits = 0;
         for character in text.bytes() {
-            bits = bits << 6 | sextet(character)?;
-            pending_bits += 6;
-
-            if pending_bits >= 8 {
-                pending_bits -= 8;
-                let [.., byte] = (bits >> pending_bits).to_be_bytes();
-                *bytes.get_mut(filled).ok_or(ParseTokenError)? = byte;
-                filled += 1;
-            }
+            let sextet = sextet(character)?;
+            let at_top = u128::from(sextet) << TOP_SEXTET_SHIFT;
+            bits |= at_top >> filled_bits;
+            filled_bits += SEXTET_BITS;
         }
+        let token = Self(bits.to_be_bytes());
 
-        let token = Self(bytes);
-        if token.reveal_base64url() == text { Ok(token) } else { Err(ParseTokenError) }
+        // Four bits of the last character did not fit, and they must have been zero.
+        let is_canonical = token.reveal_base64url() == text;
+        if is_canonical { Ok(token) } else { Err(ParseTokenError) }
     }
 
     /// Returns the full secret as text. Share it only with code that may release the lock.
@@ -107,11 +104,17 @@ impl Token {
         let hex: &[u8; Self::HEX_CHARACTERS] = hex.try_into().map_err(|_| ParseTokenError)?;
         let mut bytes = [0; Self::BYTES];
         for (byte, pair) in bytes.iter_mut().zip(hex.chunks_exact(2)) {
-            *byte = digit(pair[0])? << 4 | digit(pair[1])?;
+            let high = digit(pair[0])?;
+            let low = digit(pair[1])?;
+            *byte = high << 4 | low;
         }
         Ok(Self(bytes))
     }
 }
+
+const SEXTET_BITS: u32 = 6;
+/// The position of a token's six most significant bits.
+const TOP_SEXTET_SHIFT: u32 = u128::BITS - SEXTET_BITS;
 
 const BASE64URL_CHARACTERS: usize = 22;
 const BASE64URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
