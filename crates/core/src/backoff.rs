@@ -94,7 +94,9 @@ impl RetryStrategy {
     /// `ExponentialBackoff` in bsm/redislock. A `max` of zero means 2²⁶ ms (about 19 hours).
     #[must_use]
     pub fn exponential_between(min: Duration, max: Duration) -> Self {
-        let max = if max.is_zero() { Duration::from_millis(1 << 26) } else { max };
+        const DEFAULT_MAX: Duration = Duration::from_millis(1 << 26);
+
+        let max = if max.is_zero() { DEFAULT_MAX } else { max };
         Self::exponential(Duration::from_millis(4), max).jitter(Jitter::None).at_least(min)
     }
 
@@ -156,7 +158,10 @@ impl RetryStrategy {
                 let pause = strategy.delay(n, chance)?;
                 (pause.max(*min), Jitter::None)
             }
-            Self::Custom(delays) => (delays(n)?, Jitter::None),
+            Self::Custom(delays) => {
+                let pause = delays(n)?;
+                (pause, Jitter::None)
+            }
         };
 
         let spread = match jitter {
@@ -170,7 +175,9 @@ impl RetryStrategy {
 
 /// Multiplies a duration by a fraction from 0 to 1. Returns it unchanged on overflow.
 fn scale(span: Duration, share: f64) -> Duration {
-    Duration::try_from_secs_f64(span.as_secs_f64() * share).unwrap_or(span).min(span)
+    let seconds = span.as_secs_f64() * share;
+    let scaled = Duration::try_from_secs_f64(seconds).unwrap_or(span);
+    scaled.min(span)
 }
 
 impl Default for RetryStrategy {

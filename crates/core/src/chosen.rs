@@ -44,9 +44,12 @@ impl ChosenToken {
     pub fn split(value: &[u8]) -> Option<(&[u8], Token, &[u8])> {
         let separator = Self::SEPARATOR.as_bytes();
         let at = value.windows(separator.len()).rposition(|window| window == separator)?;
-        let (hex, rest) = value[at + separator.len()..].split_at_checked(Token::HEX_CHARACTERS)?;
+        let chosen = &value[..at];
+        let after_separator = &value[at + separator.len()..];
+
+        let (hex, rest) = after_separator.split_at_checked(Token::HEX_CHARACTERS)?;
         let attempt = Token::from_hex(hex).ok()?;
-        Some((&value[..at], attempt, rest))
+        Some((chosen, attempt, rest))
     }
 
     /// Returns whether a redislock value carries this token. Without a separator the end of the

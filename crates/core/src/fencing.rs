@@ -48,13 +48,14 @@ impl FencingToken {
     /// Adds `count`, returning `None` if the result exceeds [`FencingToken::MAX`].
     #[must_use]
     pub fn checked_add(self, count: u32) -> Option<Self> {
-        Self::new(self.as_u64().checked_add(u64::from(count))?).ok()
+        let sum = self.as_u64().checked_add(u64::from(count))?;
+        Self::new(sum).ok()
     }
 
     /// Returns the next token, or `None` at the maximum.
     #[must_use]
     pub fn next(self) -> Option<Self> {
-        Self::new(self.as_u64().checked_add(1)?).ok()
+        self.checked_add(1)
     }
 
     /// Returns the token for a new grant: greater than `previous` and `floor`, and at least `wall`.
@@ -103,7 +104,8 @@ impl serde::Serialize for FencingToken {
 #[cfg(feature = "serde")]
 impl<'de> serde::Deserialize<'de> for FencingToken {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::new(u64::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+        let number = u64::deserialize(deserializer)?;
+        Self::new(number).map_err(serde::de::Error::custom)
     }
 }
 
@@ -112,8 +114,9 @@ impl FromStr for FencingToken {
 
     /// Parses decimal digits. Leading zeros are allowed; signs, fractions and exponents are not.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-        let number = if plain { text.parse().unwrap_or(0) } else { 0 };
+        let is_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        // Zero stands for unparsable text: it is rejected, and the error does not quote it.
+        let number = if is_digits { text.parse().unwrap_or(0) } else { 0 };
         Self::new(number)
     }
 }

@@ -165,7 +165,8 @@ impl Lease {
         self.last_success = self.last_success.max(sent);
         self.since = self.last_success;
 
-        self.term_is_capped = self.term.max(left) < self.ttl.as_duration() / 2;
+        let longest_recent_term = self.term.max(left);
+        self.term_is_capped = longest_recent_term < self.ttl.as_duration() / 2;
         self.term = left;
         self.state = LeaseState::Held;
         self.state
@@ -183,7 +184,8 @@ impl Lease {
     /// request.
     pub fn handle_shortening(&mut self, ttl: Ttl, now: Moment) {
         self.ttl = ttl;
-        self.deadline = self.deadline.min(self.drift.deadline(ttl.as_duration(), now));
+        let shortened_until = self.drift.deadline(ttl.as_duration(), now);
+        self.deadline = self.deadline.min(shortened_until);
     }
 
     /// Sets the TTL for later renewals.

@@ -100,9 +100,9 @@ impl Mode {
             Self::Permits { permits, limit } => {
                 *permits >= 1 && *permits <= *limit && *limit <= Self::MAX_LIMIT
             }
-            Self::CountDown { count: of }
-            | Self::Opening { count: of }
-            | Self::Meeting { parties: of } => *of >= 1 && *of <= Self::MAX_PARTIES,
+            Self::CountDown { count }
+            | Self::Opening { count }
+            | Self::Meeting { parties: count } => *count >= 1 && *count <= Self::MAX_PARTIES,
             Self::Exclusive | Self::Shared | Self::Owned(_) => true,
         }
     }

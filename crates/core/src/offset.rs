@@ -79,14 +79,16 @@ impl StoreOffset {
         }
 
         let both = Bounds { least: known.least.max(seen.least), most: known.most.min(seen.most) };
-        self.bounds = Some(if both.least <= both.most { both } else { seen });
+        let overlaps = both.least <= both.most;
+        self.bounds = Some(if overlaps { both } else { seen });
         None
     }
 
     /// Returns a lower bound on the store's time at `moment`, or `None` before the first reply.
     #[must_use]
     pub fn earliest_at(&self, moment: Moment) -> Option<StoreTime> {
-        Some(shifted(moment, self.bounds?.least))
+        let bounds = self.bounds?;
+        Some(shifted(moment, bounds.least))
     }
 
     /// Returns an upper bound on the store's time at `moment`, for use as a request's deadline.
@@ -94,7 +96,8 @@ impl StoreOffset {
     /// Returns `None` before the first reply.
     #[must_use]
     pub fn latest_at(&self, moment: Moment) -> Option<StoreTime> {
-        Some(shifted(moment, self.bounds?.most))
+        let bounds = self.bounds?;
+        Some(shifted(moment, bounds.most))
     }
 }
 

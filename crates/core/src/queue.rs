@@ -175,14 +175,14 @@ impl HandOff {
         received: Moment,
         drift: Drift,
     ) -> Option<Duration> {
-        let there = self.at.saturating_since(seen);
-        let here = drift.longest(received.saturating_since(sent));
+        let waited_at_store = self.at.saturating_since(seen);
+        let longest_possible = drift.longest(received.saturating_since(sent));
         let is_answered = self.seen == seen && self.at >= seen;
-        if !is_answered || there > here {
+        if !is_answered || waited_at_store > longest_possible {
             return None;
         }
 
-        Some(there.saturating_add(self.claim))
+        Some(waited_at_store.saturating_add(self.claim))
     }
 }
 

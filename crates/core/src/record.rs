@@ -149,9 +149,10 @@ impl Record {
         now: StoreNow,
     ) -> StoreTime {
         let left = end.saturating_since(now.lease);
-        let used = now.wall.saturating_add(left).saturating_add(retain.as_duration());
+        let retained_until = now.wall.saturating_add(left).saturating_add(retain.as_duration());
         let fence = fencing_token.map_or(0, FencingToken::as_u64);
-        used.max(StoreTime::from_micros(fence))
+        let fence_instant = StoreTime::from_micros(fence);
+        retained_until.max(fence_instant)
     }
 
     /// Returns the reason why `token` has no active lease.

@@ -69,8 +69,9 @@ impl RenewalSchedule {
         let pause = term / 10;
         // Use integer arithmetic, because this runs for every renewal.
         let quarter = pause.as_nanos() / 4;
-        let part = quarter * u128::from(chance) / u128::from(u32::MAX);
-        pause.saturating_sub(Duration::from_nanos(u64::try_from(part).unwrap_or(0)))
+        let jitter_nanos = quarter * u128::from(chance) / u128::from(u32::MAX);
+        let jitter = Duration::from_nanos(u64::try_from(jitter_nanos).unwrap_or(0));
+        pause.saturating_sub(jitter)
     }
 
     /// Returns the last moment at which a renewal can be sent and still complete before the

@@ -349,7 +349,8 @@ fn length(line: &VecDeque<QueueEntry>) -> u32 {
 
 impl TableQueues<'_> {
     fn position(&self, index: usize, token: Token) -> Option<usize> {
-        self.lines.get(&self.names[index])?.iter().position(|place| place.token == token)
+        let line = self.lines.get(&self.names[index])?;
+        line.iter().position(|place| place.token == token)
     }
 }
 
@@ -359,7 +360,8 @@ impl QueueStorage for TableQueues<'_> {
     }
 
     fn first(&mut self, index: usize) -> Option<QueueEntry> {
-        self.lines.get(&self.names[index])?.front().cloned()
+        let line = self.lines.get(&self.names[index])?;
+        line.front().cloned()
     }
 
     fn all(&mut self, index: usize) -> Vec<QueueEntry> {

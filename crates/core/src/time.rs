@@ -69,7 +69,8 @@ impl StoreTime {
     /// Adds a duration, saturating on overflow.
     #[must_use]
     pub fn saturating_add(self, span: Duration) -> Self {
-        Self(self.0.saturating_add(u64::try_from(span.as_micros()).unwrap_or(u64::MAX)))
+        let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
+        Self(self.0.saturating_add(micros))
     }
 
     /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.

@@ -62,8 +62,9 @@ impl Rules {
         };
         let reserve = if records.len() == 1 { request.reserve } else { 0 };
         let reserve = reserve.min(AcquireRequest::MAX_RESERVE);
-        let last = fence.token().and_then(|first| first.checked_add(reserve));
-        if fence.token().is_some() && last.is_none() {
+        let last_fence = fence.token().and_then(|first| first.checked_add(reserve));
+        let range_overflows = fence.token().is_some() && last_fence.is_none();
+        if range_overflows {
             return Acquired::Refused(Refusal::FenceAhead);
         }
 
@@ -73,7 +74,7 @@ impl Rules {
 
             let previous = slot.as_ref().and_then(|record| record.fencing_token);
             let fencing_token = match fence {
-                Fence::Token(_) => last,
+                Fence::Token(_) => last_fence,
                 // Store the floor too, so that a resent request gets the same fencing token.
                 Fence::Behind(_) | Fence::None => previous.max(request.floor),
             };
@@ -95,8 +96,8 @@ impl Rules {
         }
 
         let mut grant = Grant::new(fence, request.ttl.as_duration(), Novelty::Fresh);
-        if last != fence.token() {
-            grant.last_fence = last;
+        if last_fence != fence.token() {
+            grant.last_fence = last_fence;
         }
         grant.waiting = longest(records, lines);
         Acquired::Granted(grant)

@@ -38,7 +38,8 @@ impl Rules {
             }
 
             record.end = record.end.max(end);
-            if single && record.fence_by_token && record.first_fence.is_some() {
+            let has_own_range = record.fence_by_token && record.first_fence.is_some();
+            if single && has_own_range {
                 self.widen(record, request.reserve, now);
                 if record.fencing_token != record.first_fence {
                     last_fence = record.fencing_token;

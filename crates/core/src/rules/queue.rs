@@ -237,8 +237,8 @@ fn is_held_alone(slot: &Option<Record>, now: StoreNow) -> bool {
 /// waiter, otherwise until the first one does.
 fn left_for(slot: &Option<Record>, mode: &Mode, now: StoreNow) -> Duration {
     let Some(record) = slot else { return Duration::ZERO };
-    let first = record.crowd.as_ref().and_then(SharedHolders::first_end);
-    let end = if mode.is_exclusive() { record.end } else { first.unwrap_or(record.end) };
+    let first_end = record.crowd.as_ref().and_then(SharedHolders::first_end);
+    let end = if mode.is_exclusive() { record.end } else { first_end.unwrap_or(record.end) };
     end.saturating_since(now.lease)
 }
 

@@ -76,7 +76,8 @@ pub(super) fn fits(slot: &Option<Record>, mode: &Mode, now: StoreNow) -> bool {
 /// Returns the stored limit if it differs from the mode's limit or is below its weight.
 pub(super) fn other_limit(slot: &Option<Record>, mode: &Mode) -> Option<u32> {
     let record = slot.as_ref().filter(|record| record.kind == mode.kind())?;
-    let kept = record.crowd.as_ref()?.limit?;
+    let crowd = record.crowd.as_ref()?;
+    let kept = crowd.limit?;
     let conflicts = mode.limit() != Some(kept) || mode.weight() > kept;
     if conflicts { Some(kept) } else { None }
 }
@@ -371,10 +372,10 @@ impl Rules {
         }
 
         let limit = request.limit.clamp(1, Mode::MAX_LIMIT);
-        let before = slot
-            .as_ref()
-            .filter(|record| record.kind == Kind::Semaphore)
-            .and_then(|record| record.crowd.as_ref()?.limit);
+        let before = match slot {
+            Some(Record { kind: Kind::Semaphore, crowd: Some(crowd), .. }) => crowd.limit,
+            _ => None,
+        };
 
         let mode = Mode::Permits { permits: 1, limit };
         let record = crowd_of(slot, &mode, now);
