@@ -156,8 +156,6 @@ impl Transaction<'_> {
             .map(|crowd| mode::crowd_column(crowd, tally::after_save(crowd, unloaded)));
         let left = end.saturating_since(self.now.lease);
 
-        let is_new = matches!(before, Slot::Absent);
-        let mut statement = self.sql.prepare_cached(if is_new { INSERT } else { UPDATE })?;
         let values = params![
             kind_column(record.kind),
             state_column(record.state),
@@ -181,8 +179,15 @@ impl Transaction<'_> {
             name.as_bytes(),
             sweep::next_look(record.forget_at, self.now),
         ];
-        // An update omits `sweep_at_us`, so its index is not touched.
-        let values = if is_new { values } else { &values[..values.len() - 1] };
+
+        let (sql, values) = if matches!(before, Slot::Absent) {
+            (INSERT, values)
+        } else {
+            // An update omits `sweep_at_us`, so its index is not touched.
+            let without_sweep_at = &values[..values.len() - 1];
+            (UPDATE, without_sweep_at)
+        };
+        let mut statement = self.sql.prepare_cached(sql)?;
         statement.execute(values)?;
         Ok(())
     }

@@ -32,20 +32,23 @@ pub(crate) fn mode_column(mode: &Mode) -> Option<Vec<u8>> {
 
 /// Decodes the output of [`mode_column`].
 pub(crate) fn mode(column: Option<&[u8]>) -> Option<Mode> {
-    let (&tag, rest) = column.unwrap_or(&[ALONE]).split_first()?;
-    let number = |index: usize| {
-        let bytes = rest.get(4 * index..4 * index + 4)?;
-        Some(u32::from_be_bytes(bytes.try_into().ok()?))
-    };
+    let column = column.unwrap_or(&[ALONE]);
+    let (&tag, rest) = column.split_first()?;
+    let (numbers, _) = rest.as_chunks();
+    let number = |index: usize| numbers.get(index).copied().map(u32::from_be_bytes);
 
     match tag {
         ALONE => Some(Mode::Exclusive),
         SHARED => Some(Mode::Shared),
         OWNED => Owner::new(rest).ok().map(Mode::Owned),
-        PERMITS => Some(Mode::Permits { permits: number(0)?, limit: number(1)? }),
-        COUNT_DOWN => Some(Mode::CountDown { count: number(0)? }),
-        OPENING => Some(Mode::Opening { count: number(0)? }),
-        MEETING => Some(Mode::Meeting { parties: number(0)? }),
+        PERMITS => {
+            let permits = number(0)?;
+            let limit = number(1)?;
+            Some(Mode::Permits { permits, limit })
+        }
+        COUNT_DOWN => number(0).map(|count| Mode::CountDown { count }),
+        OPENING => number(0).map(|count| Mode::Opening { count }),
+        MEETING => number(0).map(|parties| Mode::Meeting { parties }),
         _ => None,
     }
 }
@@ -66,7 +69,8 @@ pub(crate) fn crowd_column(crowd: &SharedHolders, tally: Tally) -> Vec<u8> {
     bytes.push(u8::try_from(crowd.spent.len()).unwrap_or(0));
     bytes.extend_from_slice(owner);
 
-    if bytes.len() <= TALLY_FROM {
+    let has_room_for_tally = bytes.len() <= TALLY_FROM;
+    if has_room_for_tally {
         bytes.resize(TALLY_FROM, 0);
         bytes.extend_from_slice(tally.encode().as_flattened());
     }
@@ -82,9 +86,11 @@ pub(crate) fn crowd(column: &[u8]) -> Option<(SharedHolders, Option<Tally>)> {
     let column: &[u8; CROWD_BYTES] = column.try_into().ok()?;
     let (limit, rest) = column.split_first_chunk::<4>()?;
     let [owner_length, spent_length, ..] = *rest else { return None };
-    let owner = column.get(OWNER_FROM..SPENT_FROM)?.get(..usize::from(owner_length))?;
-    let (spent, _) = column.get(SPENT_FROM..)?.as_chunks::<{ Token::BYTES }>();
-    let spent = spent.get(..usize::from(spent_length))?;
+
+    let padded_owner = &column[OWNER_FROM..SPENT_FROM];
+    let owner = padded_owner.get(..usize::from(owner_length))?;
+    let (padded_spent, _) = column[SPENT_FROM..].as_chunks::<{ Token::BYTES }>();
+    let spent = padded_spent.get(..usize::from(spent_length))?;
 
     let limit = match u32::from_be_bytes(*limit) {
         0 => None,
@@ -92,7 +98,8 @@ pub(crate) fn crowd(column: &[u8]) -> Option<(SharedHolders, Option<Tally>)> {
     };
     let mut crowd = SharedHolders { limit, ..SharedHolders::default() };
     if !owner.is_empty() {
-        crowd.owner = Some(Owner::new(owner).ok()?);
+        let owner = Owner::new(owner).ok()?;
+        crowd.owner = Some(owner);
     }
     crowd.spent = spent.iter().map(|bytes| Token::from_bytes(*bytes)).collect();
 

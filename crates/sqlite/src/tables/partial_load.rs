@@ -114,8 +114,9 @@ impl Transaction<'_> {
             return Ok(false);
         }
 
-        let head = queue_entry::first(self, name)?.and_then(|stored| stored.place);
-        Ok(head.is_some_and(|head| head.token != request.token && !head.is_expired(self.now.lease)))
+        let Some(stored) = queue_entry::first(self, name)? else { return Ok(false) };
+        let Some(head) = stored.place else { return Ok(false) };
+        Ok(head.token != request.token && !head.is_expired(self.now.lease))
     }
 }
 
@@ -128,7 +129,8 @@ pub(crate) fn count_unloaded(answer: &mut Acquired, slots: &[(&LockName, Slot)])
     if let Slot::Present(lock) = slot
         && let Some(unloaded) = &lock.unloaded
     {
-        sharing.holders = (sharing.holders + unloaded.tally.shares).saturating_sub(1);
+        let with_stand_in = sharing.holders + unloaded.tally.shares;
+        sharing.holders = with_stand_in.saturating_sub(1);
     }
 }
 
@@ -154,7 +156,8 @@ fn tally_without(mut tally: Tally, shares: &[Share]) -> Option<Tally> {
 /// The rules count shares to enforce the maximum, so they must see all of them near it.
 fn may_reach_max_shares(crowd: &SharedHolders, tally: Tally, waiting: u32) -> bool {
     let by_limit = crowd.limit.unwrap_or(u32::MAX).max(tally.shares);
-    let most = tally.shares.saturating_add(waiting).min(by_limit);
+    let by_demand = tally.shares.saturating_add(waiting);
+    let most = by_demand.min(by_limit);
     usize::try_from(most).unwrap_or(usize::MAX) >= SharedHolders::MAX_SHARES
 }
 

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use fencelock_core::{
-    Binding, ListenerId, LockName, Metadata, QueueEntry, Retain, StoreNow, StoreTime, Token, Ttl,
+    Binding, ListenerId, LockName, QueueEntry, Retain, StoreNow, StoreTime, Token, Ttl,
 };
 use rusqlite::{OptionalExtension as _, Row as SqlRow, params};
 
@@ -16,8 +16,8 @@ use crate::{
     tables::{
         mode::{mode, mode_column},
         row::{
-            Bound, blob, bound, fencing_token, flag, integer, listener, listener_column,
-            nullable_blob, time, to_column, unsigned,
+            Bound, blob, bound, fencing_token, flag, integer, listener, listener_column, metadata,
+            nullable_blob, time, to_column, token, unsigned, unsigned_32,
         },
         transaction::Transaction,
     },
@@ -113,11 +113,19 @@ pub(crate) fn live(
     count: usize,
 ) -> rusqlite::Result<Vec<QueueEntry>> {
     let mut select = transaction.sql.prepare_cached(ALL)?;
-    let rows = select.query_map([name.as_bytes()], |row| {
-        let entry = Stored::of(row, transaction)?.place;
-        Ok(entry.filter(|entry| !entry.is_expired(transaction.now.lease)))
-    })?;
-    rows.filter_map(Result::transpose).take(count).collect()
+    let mut rows = select.query([name.as_bytes()])?;
+
+    let mut entries = Vec::new();
+    while entries.len() < count {
+        let Some(row) = rows.next()? else { break };
+        let stored = Stored::of(row, transaction)?;
+        if let Some(entry) = stored.place
+            && !entry.is_expired(transaction.now.lease)
+        {
+            entries.push(entry);
+        }
+    }
+    Ok(entries)
 }
 
 pub(crate) fn find(
@@ -136,8 +144,8 @@ pub(crate) fn position(
     name: &LockName,
     number: i64,
 ) -> rusqlite::Result<u32> {
-    let mut count = transaction.sql.prepare_cached(POSITION)?;
-    count.query_row(params![name.as_bytes(), number], |row| row.get(0))
+    let mut select = transaction.sql.prepare_cached(POSITION)?;
+    select.query_row(params![name.as_bytes(), number], |row| row.get(0))
 }
 
 /// Overwrites the entry `number`, or appends a new entry if that is `None`.
@@ -153,11 +161,17 @@ pub(crate) fn write(
     // `seen` is on this process's clock: it comes from this transaction, or `of` converted it.
     let ago = now.lease.saturating_since(place.seen);
     let wall_seen = minus(now.wall, ago);
-    let millis = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
+    let live_us = i64::try_from(place.live.as_micros()).unwrap_or(i64::MAX);
+    let retain_ms = i64::try_from(place.retain.as_duration().as_millis()).unwrap_or(i64::MAX);
 
-    let mut statement =
-        transaction.sql.prepare_cached(if number.is_some() { UPDATE } else { INSERT })?;
-    let common = params![
+    let name = name.as_bytes();
+    let (sql, number_or_name): (&str, &dyn rusqlite::ToSql) = match &number {
+        Some(number) => (UPDATE, number),
+        None => (INSERT, &name),
+    };
+
+    let mut statement = transaction.sql.prepare_cached(sql)?;
+    let values = params![
         place.token.as_bytes(),
         place.is_set,
         place.barging,
@@ -166,24 +180,18 @@ pub(crate) fn write(
         to_column(wall_seen.as_micros()),
         here.boot.as_slice(),
         to_column(here.time_namespace),
-        i64::try_from(place.live.as_micros()).unwrap_or(i64::MAX),
+        live_us,
         place.claim.as_millis(),
-        millis(place.retain.as_duration()),
+        retain_ms,
         place.floor.map(|token| to_column(token.as_u64())),
         place.reserve,
         place.metadata.as_bytes(),
         bound.as_ref().map(|bound| bound.processes.as_slice()),
         bound.as_ref().and_then(|bound| bound.pid_namespace),
         mode_column(&place.mode),
+        number_or_name,
     ];
-
-    let name = name.as_bytes();
-    let last: &dyn rusqlite::ToSql = match &number {
-        Some(number) => number,
-        None => &name,
-    };
-    let all: Vec<&dyn rusqlite::ToSql> = common.iter().copied().chain([last]).collect();
-    statement.execute(all.as_slice()).map(|_| ())
+    statement.execute(values).map(|_| ())
 }
 
 pub(crate) fn remove(transaction: &Transaction<'_>, number: i64) -> rusqlite::Result<()> {
@@ -232,10 +240,10 @@ pub(crate) fn clear_queue(
         }
 
         remove(transaction, stored.number)?;
-        let mut count = transaction
+        let mut decrement = transaction
             .sql
             .prepare_cached("UPDATE lock SET waiting = max(waiting - 1, 0) WHERE name = ?1")?;
-        count.execute([name.as_bytes()])?;
+        decrement.execute([name.as_bytes()])?;
     }
     Ok(false)
 }
@@ -260,15 +268,18 @@ fn read(
     here: &Surroundings,
     now: StoreNow,
 ) -> Option<(QueueEntry, Option<Bound>)> {
-    if blob(row, column::BOOT_ID)? != here.boot.as_slice() {
+    let boot = blob(row, column::BOOT_ID)?;
+    if boot != here.boot.as_slice() {
         return None;
     }
 
-    let same_clock = integer(row, column::TIME_NAMESPACE)? == to_column(here.time_namespace);
+    let time_namespace = integer(row, column::TIME_NAMESPACE)?;
+    let same_clock = time_namespace == to_column(here.time_namespace);
     let seen = if same_clock {
         time(row, column::SEEN_US)?
     } else {
-        let ago = now.wall.saturating_since(time(row, column::WALL_SEEN_US)?);
+        let wall_seen = time(row, column::WALL_SEEN_US)?;
+        let ago = now.wall.saturating_since(wall_seen);
         minus(now.lease, ago)
     };
 
@@ -278,20 +289,27 @@ fn read(
         bound = None;
     }
 
+    let live_us = unsigned(row, column::LIVE_US)?;
+    let retain_ms = unsigned(row, column::RETAIN_MS)?;
+    let claim_ms = unsigned(row, column::CLAIM_MS)?;
+    let claim = Ttl::from_millis(claim_ms).ok()?;
+    let encoded_mode = nullable_blob(row, column::MODE)?;
+    let mode = mode(encoded_mode)?;
+
     let place = QueueEntry {
-        token: Token::from_bytes(blob(row, column::TOKEN)?.try_into().ok()?),
+        token: token(row, column::TOKEN)?,
         is_set: flag(row, column::IS_SET)?,
         barging: flag(row, column::BARGING)?,
         listener: listener(row, column::LISTENER)?,
         seen,
-        live: Duration::from_micros(unsigned(row, column::LIVE_US)?),
-        claim: Ttl::from_millis(unsigned(row, column::CLAIM_MS)?).ok()?,
-        retain: Retain::new(Duration::from_millis(unsigned(row, column::RETAIN_MS)?)),
-        metadata: Metadata::new(blob(row, column::METADATA)?).ok()?,
+        live: Duration::from_micros(live_us),
+        claim,
+        retain: Retain::new(Duration::from_millis(retain_ms)),
+        metadata: metadata(row, column::METADATA)?,
         binding: bound.as_ref().map_or(Binding::Unbound, Bound::binding),
         floor: fencing_token(row, column::FLOOR)?,
-        reserve: u32::try_from(unsigned(row, column::RESERVE)?).ok()?,
-        mode: mode(nullable_blob(row, column::MODE)?)?,
+        reserve: unsigned_32(row, column::RESERVE)?,
+        mode,
     };
     Some((place, bound))
 }

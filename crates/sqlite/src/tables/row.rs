@@ -199,7 +199,10 @@ impl<'r> Stored<'r> {
     fn read(row: &'r SqlRow<'_>) -> Option<Self> {
         let token = match nullable_blob(row, column::TOKEN)? {
             None => None,
-            Some(bytes) => Some(Token::from_bytes(bytes.try_into().ok()?)),
+            Some(bytes) => {
+                let bytes = bytes.try_into().ok()?;
+                Some(Token::from_bytes(bytes))
+            }
         };
         let state = match integer(row, column::HELD)? {
             FREE => RecordState::Free,
@@ -207,7 +210,7 @@ impl<'r> Stored<'r> {
             SHARED => RecordState::Shared,
             _ => RecordState::Held,
         };
-        let kind: &str = row.get_ref(column::KIND).ok()?.as_str().ok()?;
+        let kind = text(row, column::KIND)?;
         let (crowd, tally) = match nullable_blob(row, column::CROWD)? {
             None => (None, None),
             Some(bytes) => {
@@ -228,7 +231,7 @@ impl<'r> Stored<'r> {
             unattended: flag(row, column::UNATTENDED)?,
             end: time(row, column::END_US)?,
             forget_at: time(row, column::FORGET_AT_US)?,
-            metadata: Metadata::new(blob(row, column::METADATA)?).ok()?,
+            metadata: metadata(row, column::METADATA)?,
             crowd,
         };
 
@@ -250,7 +253,7 @@ impl<'r> Stored<'r> {
             boot: blob(row, column::BOOT_ID)?,
             time_namespace: integer(row, column::TIME_NAMESPACE)?,
             bound: bound(row, column::PROCESSES, column::PID_NAMESPACE)?,
-            waiting: u32::try_from(integer(row, column::WAITING)?).ok()?,
+            waiting: unsigned_32(row, column::WAITING)?,
             tally,
         })
     }
@@ -300,8 +303,9 @@ pub(crate) fn bound(
     namespace_index: usize,
 ) -> Option<Option<Bound>> {
     let pid_namespace = nullable_integer(row, namespace_index)?;
-    let processes = nullable_blob(row, processes_index)?.map(<[u8]>::to_vec);
-    Some(processes.map(|processes| Bound { processes, pid_namespace }))
+    let processes = nullable_blob(row, processes_index)?;
+    let bound = processes.map(|bytes| Bound { processes: bytes.to_vec(), pid_namespace });
+    Some(bound)
 }
 
 /// Reads a nullable fencing token.
@@ -314,7 +318,9 @@ pub(crate) fn fencing_token(row: &SqlRow<'_>, index: usize) -> Option<Option<Fen
 
 /// Reads a nullable listener ID, reinterpreting the signed column as unsigned.
 pub(crate) fn listener(row: &SqlRow<'_>, index: usize) -> Option<Option<ListenerId>> {
-    Some(nullable_integer(row, index)?.map(|bits| ListenerId::from_u64(bits.cast_unsigned())))
+    let bits = nullable_integer(row, index)?;
+    let listener = bits.map(|bits| ListenerId::from_u64(bits.cast_unsigned()));
+    Some(listener)
 }
 
 pub(crate) fn listener_column(listener: ListenerId) -> i64 {
@@ -349,7 +355,28 @@ pub(crate) fn integer(row: &SqlRow<'_>, index: usize) -> Option<i64> {
 }
 
 pub(crate) fn unsigned(row: &SqlRow<'_>, index: usize) -> Option<u64> {
-    u64::try_from(integer(row, index)?).ok()
+    let number = integer(row, index)?;
+    u64::try_from(number).ok()
+}
+
+pub(crate) fn unsigned_32(row: &SqlRow<'_>, index: usize) -> Option<u32> {
+    let number = integer(row, index)?;
+    u32::try_from(number).ok()
+}
+
+fn text<'r>(row: &'r SqlRow<'_>, index: usize) -> Option<&'r str> {
+    let value = row.get_ref(index).ok()?;
+    value.as_str().ok()
+}
+
+pub(crate) fn token(row: &SqlRow<'_>, index: usize) -> Option<Token> {
+    let bytes = blob(row, index)?;
+    bytes.try_into().ok().map(Token::from_bytes)
+}
+
+pub(crate) fn metadata(row: &SqlRow<'_>, index: usize) -> Option<Metadata> {
+    let bytes = blob(row, index)?;
+    Metadata::new(bytes).ok()
 }
 
 pub(crate) fn flag(row: &SqlRow<'_>, index: usize) -> Option<bool> {

@@ -5,17 +5,15 @@
 
 use std::collections::{HashMap, HashSet};
 
-use fencelock_core::{
-    Binding, LockName, Metadata, Share, SharedHolders, StoreNow, StoreTime, Token,
-};
+use fencelock_core::{Binding, LockName, Share, SharedHolders, StoreNow, StoreTime, Token};
 use rusqlite::{Params, Row as SqlRow, params};
 
 use crate::{
     boot_identity::Surroundings,
     tables::{
         row::{
-            Bound, blob, bound, fencing_token, flag, integer, listener, listener_column, time,
-            to_column,
+            Bound, blob, bound, fencing_token, flag, integer, listener, listener_column, metadata,
+            time, to_column, token, unsigned_32,
         },
         transaction::Transaction,
     },
@@ -106,7 +104,8 @@ pub(crate) fn sample(
 /// Creates the indexes that keep [`sample`] from scanning, unless they exist.
 pub(crate) fn create_indexes(transaction: &Transaction<'_>) -> rusqlite::Result<()> {
     for index in INDEXES {
-        transaction.sql.prepare_cached(index)?.execute([])?;
+        let mut create = transaction.sql.prepare_cached(index)?;
+        create.execute([])?;
     }
     Ok(())
 }
@@ -124,9 +123,15 @@ fn select(
         *gone.entry(bound.clone()).or_insert_with(|| bound.is_gone(transaction.here))
     };
 
-    let rows = select
-        .query_map(values, |row| Ok(read(row, transaction.here, transaction.now, &mut is_gone)))?;
-    rows.collect()
+    let mut rows = select.query(values)?;
+    let mut shares = Vec::new();
+    while let Some(row) = rows.next()? {
+        let Some(share) = read(row, transaction.here, transaction.now, &mut is_gone) else {
+            return Ok(None);
+        };
+        shares.push(share);
+    }
+    Ok(Some(shares))
 }
 
 /// Deletes the rows of the `known` shares that are no longer in `crowd`.
@@ -249,8 +254,14 @@ fn read(
     now: StoreNow,
     is_gone: &mut impl FnMut(&Bound) -> bool,
 ) -> Option<Share> {
-    let written_here = blob(row, column::BOOT_ID)? == here.boot.as_slice()
-        && integer(row, column::TIME_NAMESPACE)? == to_column(here.time_namespace);
+    let boot = blob(row, column::BOOT_ID)?;
+    let written_here = if boot == here.boot.as_slice() {
+        let time_namespace = integer(row, column::TIME_NAMESPACE)?;
+        time_namespace == to_column(here.time_namespace)
+    } else {
+        false
+    };
+
     let wall_end: StoreTime = time(row, column::WALL_END_US)?;
     let mut end = if written_here {
         time(row, column::END_US)?
@@ -268,14 +279,14 @@ fn read(
     }
 
     Some(Share {
-        token: Token::from_bytes(blob(row, column::TOKEN)?.try_into().ok()?),
+        token: token(row, column::TOKEN)?,
         fencing_token: fencing_token(row, column::FENCING_TOKEN)?,
-        weight: u32::try_from(integer(row, column::WEIGHT)?).ok()?,
+        weight: unsigned_32(row, column::WEIGHT)?,
         end,
         listener: listener(row, column::LISTENER)?,
         revoked: flag(row, column::REVOKED)?,
         unattended: flag(row, column::UNATTENDED)?,
-        metadata: Metadata::new(blob(row, column::METADATA)?).ok()?,
+        metadata: metadata(row, column::METADATA)?,
         binding: bound.as_ref().map_or(Binding::Unbound, Bound::binding),
     })
 }

@@ -93,7 +93,9 @@ fn due(transaction: &Transaction<'_>, limit: usize) -> rusqlite::Result<Vec<(Vec
     let limit = i64::try_from(limit).unwrap_or(i64::MAX);
 
     let rows = select.query_map([wall, limit], |row| {
-        Ok((row.get(NAME)?, Slot::of(row, transaction.here, transaction.now)))
+        let name = row.get(NAME)?;
+        let slot = Slot::of(row, transaction.here, transaction.now);
+        Ok((name, slot))
     })?;
     rows.collect()
 }

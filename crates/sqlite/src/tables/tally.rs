@@ -48,7 +48,8 @@ impl Tally {
 
     /// Returns `None` for zeros.
     pub(crate) fn decode(bytes: &[u8; Self::BYTES]) -> Option<Self> {
-        let fields: [[u8; 4]; 4] = bytes.as_chunks().0.try_into().ok()?;
+        let (chunks, _) = bytes.as_chunks();
+        let fields: [[u8; 4]; 4] = chunks.try_into().ok()?;
         let [shares, weight, revoked, attended] = fields.map(u32::from_be_bytes);
         if shares == 0 {
             return None;
