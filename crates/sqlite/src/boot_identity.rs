@@ -42,8 +42,9 @@ impl Surroundings {
             _ => process::presence(process),
         };
 
+        let boot = boot_id()?;
         Ok(Self {
-            boot: boot_id()?,
+            boot,
             // Kernels before 5.6 have no time namespaces: then all processes share one clock.
             time_namespace: platform().namespace("time").unwrap_or(0),
             pid_namespace: if own.is_some() { platform().namespace("pid") } else { None },
@@ -120,8 +121,8 @@ fn parse_boot_id(text: &str) -> Option<[u8; 16]> {
     let mut digits = text.trim().chars().filter(|&character| character != '-');
     let mut id = [0; 16];
     for byte in &mut id {
-        let high = digits.next()?.to_digit(16)?;
-        let low = digits.next()?.to_digit(16)?;
+        let high = digits.next().and_then(|digit| digit.to_digit(16))?;
+        let low = digits.next().and_then(|digit| digit.to_digit(16))?;
         *byte = u8::try_from(high << 4 | low).ok()?;
     }
 

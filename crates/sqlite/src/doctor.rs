@@ -99,12 +99,14 @@ fn permissions(file: &Path, is_new: bool) -> Check {
 
     let folder = path::folder(file).ancestors().find(|ancestor| ancestor.exists()).unwrap_or(file);
     let files = ["", "-wal", "-shm", ".wake"].map(|suffix| path::beside(file, suffix));
-    let paths = [folder, &files[0], &files[1], &files[2]];
+    let [database, wal, shm, _wake] = &files;
+    let paths = [folder, database, wal, shm];
 
     if let Some(path) = paths.into_iter().find(|path| is_denied(path)) {
         let user = rustix::process::geteuid().as_raw();
         let detail = format!("this user cannot write to {}; run the fix as root", path.display());
-        let fix = if folder == path::folder(file) {
+        let own_folder_exists = folder == path::folder(file);
+        let fix = if own_folder_exists {
             let denied_folder = if is_denied(folder) { Some(folder) } else { None };
             let denied_files = files.iter().filter(|path| is_denied(path));
             transfer(user, denied_folder, denied_files)
@@ -116,7 +118,9 @@ fn permissions(file: &Path, is_new: bool) -> Check {
 
     for path in paths {
         let Ok(metadata) = path.metadata() else { continue };
-        if metadata.mode() & (WORLD_WRITABLE | STICKY) == WORLD_WRITABLE {
+        let is_world_writable = metadata.mode() & WORLD_WRITABLE != 0;
+        let is_sticky = metadata.mode() & STICKY != 0;
+        if is_world_writable && !is_sticky {
             let detail = format!("any user can write to {} and remove locks", path.display());
             return Check::warn(NAME, detail, format!("chmod o-w {}", quoted(path)));
         }
@@ -148,7 +152,8 @@ fn permissions(file: &Path, is_new: bool) -> Check {
 }
 
 fn is_denied(path: &Path) -> bool {
-    !matches!(rustix::fs::access(path, Access::WRITE_OK), Ok(()) | Err(Errno::NOENT))
+    let access = rustix::fs::access(path, Access::WRITE_OK);
+    access.is_err_and(|error| error != Errno::NOENT)
 }
 
 /// Returns the commands by which root gives a folder and the store's files to `user`.

@@ -211,7 +211,8 @@ impl Transaction<'_> {
         rebind: Rebind<'_>,
         rule: impl FnOnce(&mut [Option<Record>], &mut dyn QueueStorage) -> A,
     ) -> Result<RuleResult<A>> {
-        self.apply_to(&self.slots(names)?, rebind, rule)
+        let slots = self.slots(names)?;
+        self.apply_to(&slots, rebind, rule)
     }
 
     fn apply_to<A>(
@@ -262,7 +263,12 @@ impl Transaction<'_> {
     }
 
     fn slots<'n>(&self, names: &'n Names) -> Result<Vec<(&'n LockName, Slot)>> {
-        names.iter().map(|name| Ok((name, self.load(name)?))).collect()
+        let mut slots = Vec::with_capacity(names.len());
+        for name in names {
+            let slot = self.load(name)?;
+            slots.push((name, slot));
+        }
+        Ok(slots)
     }
 
     fn slots_for<'n>(
@@ -271,7 +277,12 @@ impl Transaction<'_> {
         token: Token,
         purpose: Purpose<'_>,
     ) -> Result<Vec<(&'n LockName, Slot)>> {
-        names.iter().map(|name| Ok((name, self.load_for(name, token, purpose)?))).collect()
+        let mut slots = Vec::with_capacity(names.len());
+        for name in names {
+            let slot = self.load_for(name, token, purpose)?;
+            slots.push((name, slot));
+        }
+        Ok(slots)
     }
 
     /// Returns the record to pass to the rules, unless its retention period has ended.

@@ -83,11 +83,15 @@ impl Connection {
             schema::create(path)?;
         }
 
-        match Self::open_existing(path, options) {
-            // The file was removed concurrently.
-            Err(_) if path::inspect(path)? == Present::Nothing => Err(Failure::Busy),
-            other => other,
+        let opened = Self::open_existing(path, options);
+        if opened.is_err() {
+            let present = path::inspect(path)?;
+            if present == Present::Nothing {
+                // The file was removed concurrently.
+                return Err(Failure::Busy);
+            }
         }
+        opened
     }
 
     /// Returns whether the file exists and has a short log. Opening then reads only a few pages,
@@ -127,12 +131,12 @@ impl Connection {
             return Err(Failure::Busy);
         }
 
-        let log_in_use = Arc::new(log.engage()?);
+        let log_in_use = log.engage()?;
         let incarnation = Incarnation::new(&file.incarnation(path));
         Ok(Self {
             handle,
             log,
-            log_in_use,
+            log_in_use: Arc::new(log_in_use),
             file,
             here,
             incarnation,
@@ -180,7 +184,9 @@ impl Connection {
     /// between writers, without blocking other processes behind a stalled one.
     pub(crate) fn insist(&mut self) -> rusqlite::Result<()> {
         const MAX_RETRIES: i32 = 1_000;
-        self.handle.lock()?.busy_handler(Some(|retries| {
+
+        let mut sql = self.handle.lock()?;
+        sql.busy_handler(Some(|retries| {
             std::thread::yield_now();
             retries < MAX_RETRIES
         }))
@@ -198,7 +204,8 @@ impl Connection {
 
     fn move_log(&self, mode: &str) -> rusqlite::Result<Moved> {
         let pragma = format!("PRAGMA wal_checkpoint({mode})");
-        self.handle.lock()?.query_row(&pragma, [], |row| {
+        let sql = self.handle.lock()?;
+        sql.query_row(&pragma, [], |row| {
             let busy: i64 = row.get(0)?;
             let frames: i64 = row.get(1)?;
             let moved: i64 = row.get(2)?;
@@ -272,8 +279,9 @@ impl Connection {
             Access::Read => {
                 Self::run(sql, "BEGIN")?;
                 // SQLite takes the snapshot at the first read, not at `BEGIN`.
-                let first_read = || sql.prepare_cached("SELECT 1 FROM lock LIMIT 0")?.exists([]);
-                if let Err(error) = first_read() {
+                let select = sql.prepare_cached("SELECT 1 FROM lock LIMIT 0");
+                let first_read = select.and_then(|mut select| select.exists([]));
+                if let Err(error) = first_read {
                     Self::run(sql, "ROLLBACK")?;
                     return Err(error);
                 }
@@ -288,7 +296,8 @@ impl Connection {
     }
 
     fn run(sql: &Sql, statement: &str) -> rusqlite::Result<()> {
-        sql.prepare_cached(statement)?.execute([]).map(|_| ())
+        let mut statement = sql.prepare_cached(statement)?;
+        statement.execute([]).map(|_| ())
     }
 }
 

@@ -195,7 +195,10 @@ impl Executor {
     pub(crate) async fn open_in_background(self: &Arc<Self>) -> Result<(), Failure> {
         let executor = Arc::clone(self);
         let opened = rt::blocking(move || executor.open()).await;
-        opened.ok_or_else(shutting_down)?
+        match opened {
+            Some(result) => result,
+            None => Err(shutting_down().into()),
+        }
     }
 
     pub(crate) fn close(&self) -> BoxFuture<'_, ()> {

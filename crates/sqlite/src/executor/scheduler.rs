@@ -125,7 +125,8 @@ impl<'a> Entry<'a> {
     fn withdraw(&self) -> Option<Delay> {
         let mut state = self.scheduler.state();
         let queue = state.queues.get_mut(&self.runtime)?;
-        let is_being_attempted = queue.get_mut(self.number)?.is_none();
+        let slot = queue.get_mut(self.number)?;
+        let is_being_attempted = slot.is_none();
         if is_being_attempted {
             return None;
         }
@@ -210,7 +211,8 @@ impl Task {
             return None;
         };
 
-        let request = queue.get_mut(number)?.take()?;
+        let slot = queue.get_mut(number)?;
+        let request = slot.take()?;
         Some((number, request))
     }
 

@@ -54,9 +54,10 @@ pub(crate) fn is_original(database: &Path) -> bool {
 
 /// Uses the folder's inode, because containers mount one folder at different paths.
 fn identify(database: &Path) -> Option<Vec<u8>> {
-    let folder = FileId::at(path::folder(database))?.inode;
+    let folder = FileId::at(path::folder(database))?;
     let name = database.file_name()?;
-    Some([format!("{folder}/").as_bytes(), name.as_bytes()].concat())
+    let prefix = format!("{}/", folder.inode);
+    Some([prefix.as_bytes(), name.as_bytes()].concat())
 }
 
 /// Fails if the database was written through another link. Without links, this costs one `stat`.

@@ -62,7 +62,9 @@ impl LogPaths {
 
     /// Returns the log that is at these paths now, or `None` if one of its files is missing.
     pub(crate) fn current(&self) -> Option<LogId> {
-        Some(LogId { wal: FileId::at(&self.wal)?, shm: FileId::at(&self.shm)? })
+        let wal = FileId::at(&self.wal)?;
+        let shm = FileId::at(&self.shm)?;
+        Some(LogId { wal, shm })
     }
 
     /// Refuses a name under which the database would get a second log.

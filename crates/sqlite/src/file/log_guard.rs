@@ -94,14 +94,16 @@ impl LogGuard {
             return Err(self.conflict());
         }
 
-        if log.is_none() && self.find_lock(&own.database, SQLITE_SHARED)?.is_some() {
-            return Err(if has_wal_mode(&own.database) {
-                Failure::LogMissing
-            } else {
-                Failure::Busy
-            });
+        if log.is_some() {
+            return Ok(log);
         }
-        Ok(log)
+
+        let other_user = self.find_lock(&own.database, SQLITE_SHARED)?;
+        match other_user {
+            None => Ok(None),
+            Some(_) if has_wal_mode(&own.database) => Err(Failure::LogMissing),
+            Some(_) => Err(Failure::Busy),
+        }
     }
 
     /// Announces the log that SQLite has opened. Call this before the first transaction.
@@ -127,13 +129,22 @@ impl LogGuard {
 
         let database = &own.database;
         let byte = marker(log);
+        let own_marker = byte..byte + 1;
+        let markers_below = MARKERS.start..own_marker.start;
+        let markers_above = own_marker.end..MARKERS.end;
+
         self.lock_shared(database, SQLITE_SHARED)?;
         self.lock_shared(shm, SQLITE_SHM_IN_USE)?;
-        self.lock_shared(database, byte..byte + 1)?;
+        self.lock_shared(database, own_marker)?;
 
         // Each process locks before it checks, so two simultaneous openers cannot both pass.
-        for others in [MARKERS.start..byte, byte + 1..MARKERS.end] {
-            if !others.is_empty() && self.find_lock(database, others)?.is_some() {
+        for others in [markers_below, markers_above] {
+            if others.is_empty() {
+                continue;
+            }
+
+            let other_marker = self.find_lock(database, others)?;
+            if other_marker.is_some() {
                 return Err(self.conflict());
             }
         }
@@ -275,6 +286,8 @@ fn marker(log: LogId) -> i32 {
     const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
     const BITS: u32 = (MARKERS.end - MARKERS.start).ilog2();
 
-    let hash = (log.wal.inode.wrapping_mul(MULTIPLIER) ^ log.shm.inode).wrapping_mul(MULTIPLIER);
-    MARKERS.start + i32::try_from(hash >> (u64::BITS - BITS)).expect("29 bits fit")
+    let wal_hash = log.wal.inode.wrapping_mul(MULTIPLIER);
+    let hash = (wal_hash ^ log.shm.inode).wrapping_mul(MULTIPLIER);
+    let top_bits = hash >> (u64::BITS - BITS);
+    MARKERS.start + i32::try_from(top_bits).expect("29 bits fit")
 }

@@ -35,8 +35,9 @@ pub(crate) fn create_folder(folder: &Path) -> io::Result<()> {
 
     if is_root() {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let created = File::from(rustix::fs::open(folder, flags, Mode::empty())?);
-        inherit_owner(&created, &parent.metadata()?);
+        let created = rustix::fs::open(folder, flags, Mode::empty())?;
+        let parent = parent.metadata()?;
+        inherit_owner(&File::from(created), &parent);
     }
     Ok(())
 }
@@ -65,8 +66,9 @@ pub(crate) fn create_file(path: &Path, folder: &Metadata) -> io::Result<()> {
 /// Returns whether creating the file would give root a path that any other user could have used.
 pub(crate) fn would_exclude_others(file: &Path) -> bool {
     let nearest = path::folder(file).ancestors().find_map(|folder| folder.metadata().ok());
-    is_root()
-        && nearest.is_some_and(|folder| folder.uid() == 0 && folder.mode() & OTHERS_WRITE != 0)
+    let is_roots_public_folder =
+        nearest.is_some_and(|folder| folder.uid() == 0 && folder.mode() & OTHERS_WRITE != 0);
+    is_root() && is_roots_public_folder
 }
 
 fn inherit_owner(created: &File, folder: &Metadata) {

@@ -109,7 +109,8 @@ fn describe_stray(character: char) -> String {
 fn find_comment(name: &str) -> Option<&str> {
     for (at, _) in name.match_indices('#') {
         let (before, comment) = name.split_at(at);
-        let is_number = comment[1..].starts_with(|next: char| next.is_ascii_digit());
+        let after_hash = &comment[1..];
+        let is_number = after_hash.starts_with(|next: char| next.is_ascii_digit());
         if before.ends_with(char::is_whitespace) && !is_number {
             return Some(comment);
         }

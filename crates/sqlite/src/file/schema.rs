@@ -140,7 +140,10 @@ pub(crate) fn create(at: &Path) -> Result<(), Failure> {
     match rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => return Err(Failure::Busy),
-        Err(error) => return Err(failed("cannot lock the folder")(error.into())),
+        Err(error) => {
+            let cannot_lock = failed("cannot lock the folder");
+            return Err(cannot_lock(error.into()));
+        }
     }
     if path::inspect(at)? != Present::Nothing {
         return Ok(());
@@ -207,7 +210,8 @@ fn initialise(sql: &Connection) -> Result<(), Failure> {
     sql.execute_batch(&format!("PRAGMA page_size = {PAGE_BYTES}; PRAGMA journal_mode = WAL"))?;
 
     write_atomically(sql, || {
-        if Identity::read(sql)?.is_empty() {
+        let identity = Identity::read(sql)?;
+        if identity.is_empty() {
             sql.execute_batch(LOCKS)?;
             sql.execute_batch(PLACES)?;
             sql.execute_batch(SHARES)?;
@@ -254,7 +258,7 @@ fn write_atomically(
     if done.is_err() && !sql.is_autocommit() {
         sql.execute_batch("ROLLBACK")?;
     }
-    Ok(done?)
+    done.map_err(Failure::from)
 }
 
 /// Pages are small because writing one or two is most of a transaction's cost. An acquire and a
@@ -314,11 +318,10 @@ impl Identity {
 
     fn read(sql: &Connection) -> rusqlite::Result<Self> {
         let query = |pragma: &str| sql.query_row(pragma, [], |row| row.get(0));
-        Ok(Self {
-            application: query("PRAGMA application_id")?,
-            layout: query("PRAGMA user_version")?,
-            objects: sql.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get(0))?,
-        })
+        let application = query("PRAGMA application_id")?;
+        let layout = query("PRAGMA user_version")?;
+        let objects = sql.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get(0))?;
+        Ok(Self { application, layout, objects })
     }
 
     fn is_empty(self) -> bool {

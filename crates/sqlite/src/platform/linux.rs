@@ -31,7 +31,8 @@ impl Platform for Linux {
 
     fn current_process(&self) -> io::Result<ProcessId> {
         let pid = std::process::id();
-        if fs::read_link("/proc/self")?.as_os_str() != pid.to_string().as_str() {
+        let pid_in_proc = fs::read_link("/proc/self")?;
+        if pid_in_proc.as_os_str() != pid.to_string().as_str() {
             return Err(io::Error::other("/proc belongs to another pid namespace"));
         }
         self.find_process(pid)
@@ -56,9 +57,10 @@ impl Platform for Linux {
     }
 
     fn untrusted_file_system(&self, path: &Path) -> io::Result<Option<String>> {
+        let stat = rustix::fs::statfs(path)?;
         // The type of the field differs between architectures; the numbers have 32 bits.
         #[allow(clippy::unnecessary_cast, clippy::cast_sign_loss, clippy::cast_possible_truncation)]
-        Ok(untrusted(rustix::fs::statfs(path)?.f_type as u64 as u32))
+        Ok(untrusted(stat.f_type as u64 as u32))
     }
 
     /// Always `false` before Linux 5.8.
@@ -162,15 +164,19 @@ struct Stat {
 
 impl Stat {
     fn parse(stat: &[u8]) -> Option<Self> {
-        // The command name is in parentheses and may hold anything, parentheses too.
-        let after = stat.iter().rposition(|&byte| byte == b')')? + 1;
-        let rest = std::str::from_utf8(&stat[after..]).ok()?;
+        // The fields' numbers in proc(5).
+        const STATE: usize = 3;
+        const THREADS: usize = 20;
+        const START_TIME: usize = 22;
 
-        let mut fields = rest.split_ascii_whitespace();
-        let state = fields.next()?;
-        // Counted from field 3, the state.
-        let threads: u64 = fields.nth(16)?.parse().ok()?;
-        let started = fields.nth(1)?.parse().ok()?;
+        // The command name is in parentheses and may hold anything, parentheses too.
+        let name_end = stat.iter().rposition(|&byte| byte == b')')?;
+        let from_state = std::str::from_utf8(&stat[name_end + 1..]).ok()?;
+        let field = |number: usize| from_state.split_ascii_whitespace().nth(number - STATE);
+
+        let state = field(STATE)?;
+        let threads: u64 = field(THREADS).and_then(|text| text.parse().ok())?;
+        let started = field(START_TIME).and_then(|text| text.parse().ok())?;
 
         // An exited main thread is also a zombie while the process's other threads still run.
         let ended = matches!(state, "X" | "x") || (state == "Z" && threads <= 1);

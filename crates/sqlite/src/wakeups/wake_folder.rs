@@ -199,7 +199,8 @@ fn check_access(folder: &OpenFolder, database: &fs::Metadata, is_shared: bool) -
         stat.st_mode & OTHERS_ACCESS == 0
     } else {
         let owners = [rustix::process::geteuid().as_raw(), database.uid()];
-        owners.contains(&stat.st_uid) && stat.st_mode & (GROUP_ACCESS | OTHERS_ACCESS) == 0
+        let is_private = stat.st_mode & (GROUP_ACCESS | OTHERS_ACCESS) == 0;
+        owners.contains(&stat.st_uid) && is_private
     };
 
     if !is_safe {
@@ -236,7 +237,8 @@ fn remove_stale_sockets(folder: &OpenFolder, path: &Path) {
 }
 
 fn locate(database: &Path) -> io::Result<PathBuf> {
-    Ok(path::beside(&fs::canonicalize(database)?, SUFFIX))
+    let database = fs::canonicalize(database)?;
+    Ok(path::beside(&database, SUFFIX))
 }
 
 struct OpenFolder {
