@@ -40,9 +40,9 @@ async fn acquire(
     let identity = &arguments.identity;
     let floor = arguments.floor.parse(mode)?;
 
+    let mutex = identity.apply(client.mutexes(names))?;
     // The lease outlives this process, which renews nothing.
-    let mutex = identity.apply(client.mutexes(names))?.ttl(context.ttl());
-    let mutex = mutex.bind(Binding::Unbound).unattended();
+    let mutex = mutex.ttl(context.ttl()).bind(Binding::Unbound).unattended();
     let request = Request {
         mutex,
         names,
@@ -73,8 +73,8 @@ async fn acquire(
     };
 
     if let Err(error) = view::try_print(&output) {
-        let released = token.lease(client, names)?.try_release().await;
-        let rest = match released {
+        let lease = token.lease(client, names)?;
+        let rest = match lease.try_release().await {
             Ok(Released::Unknown) => {
                 "the release was not confirmed, so the lock may be held until its TTL expires"
                     .to_owned()

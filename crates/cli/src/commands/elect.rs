@@ -7,7 +7,7 @@ mod restart;
 
 use std::time::Duration;
 
-use fencelock::{Client, Mutex};
+use fencelock::{Client, Mutex, sync::Moment};
 
 use self::restart::{Backoff, Next};
 use crate::args::Elect;
@@ -28,12 +28,13 @@ pub(super) fn execute(arguments: &Elect) -> Result<u8, Failure> {
     let names = context.names(std::slice::from_ref(&arguments.election), encoding)?;
     let restart = context.settings.restart;
     let health = arguments.health.parse()?;
+    let floor = arguments.floor.parse(None)?;
     let job = Job {
         names: &names,
         encoding,
         mode: None,
         has_chosen_token: false,
-        floor: arguments.floor.parse(None)?,
+        floor,
         health: health.as_ref(),
         command: &arguments.command,
     };
@@ -94,33 +95,32 @@ impl Candidate<'_> {
     async fn lead(&self, watchdog: &mut Watchdog, signals: &Signals) -> Result<u8, Failure> {
         let clock = self.runner.client.clock();
         let console = &self.runner.context.console;
-        let what = names::shown(self.runner.job.names);
 
         let mut pauses = Backoff::default();
         let mut has_store_worked = false;
         loop {
             let began = clock.now();
-            let pause = match self.runner.run(self.mutex.clone(), watchdog, signals).await {
+            let result = self.runner.run(self.mutex.clone(), watchdog, signals).await;
+
+            let pause = match result {
                 Ok(ended) => {
                     has_store_worked = true;
-                    let end = self.runner.conclude(&ended);
+                    // This reports a lost lock, so it also runs before another campaign.
+                    let exit = self.runner.conclude(&ended);
                     match self.restart.after(&ended) {
-                        Next::End => return end,
+                        Next::End => return exit,
                         Next::Campaign => Duration::ZERO,
-                        Next::CampaignAfterPause => {
-                            let status = ended.outcome.status;
-                            console.notice(&format!("{what}: the command ended with {status}"));
-
-                            let term = clock.now().saturating_since(began);
-                            let pause = pauses.after(term);
-                            pause.max(self.shortest_pause(&ended))
-                        }
+                        Next::CampaignAfterPause => self.back_off(&ended, began, &mut pauses),
                     }
                 }
                 Err(failure) => {
+                    if failure.has_seen_holder() {
+                        has_store_worked = true;
+                    }
+
                     // A store that has never worked is probably misconfigured.
-                    has_store_worked |= failure.has_seen_holder();
-                    if !has_store_worked || !failure.may_be_transient() {
+                    let should_retry = has_store_worked && failure.may_be_transient();
+                    if !should_retry {
                         return Err(failure);
                     }
 
@@ -131,6 +131,17 @@ impl Candidate<'_> {
 
             self.rest(pause, signals).await?;
         }
+    }
+
+    /// Reports how the command ended, and returns the pause before the next campaign.
+    fn back_off(&self, ended: &Ended, began: Moment, pauses: &mut Backoff) -> Duration {
+        let what = names::shown(self.runner.job.names);
+        let status = ended.outcome.status;
+        self.runner.context.console.notice(&format!("{what}: the command ended with {status}"));
+
+        let term = self.runner.client.clock().now().saturating_since(began);
+        let pause = pauses.after(term);
+        pause.max(self.shortest_pause(ended))
     }
 
     /// Returns the least time to pause after a term, whatever the back-off.

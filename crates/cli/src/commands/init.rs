@@ -84,7 +84,10 @@ async fn initialise(context: &Context, max_ttl: Duration, if_used: IfUsed) -> Re
     let mut recorded = Vec::new();
     for (store, attempt) in attempts {
         let code = match attempt {
-            Attempt::Refused(peer) => Some(refuse(context, store, &peer)?),
+            Attempt::Refused(peer) => {
+                let code = refuse(context, store, &peer)?;
+                Some(code)
+            }
             Attempt::Started(task) => {
                 let result = task.await.map_err(|error| {
                     Failure::internal(format!("can't initialise {store}: {error}"))
@@ -162,12 +165,11 @@ fn create_table(context: &Context) -> Result<u8, Failure> {
         builder.create_table().await.map_err(|error| context.failure(&error))
     });
 
-    let (state, text) = match result {
-        Ok(true) => ("initialised", "created the table"),
-        Ok(false) => ("unchanged", "the table already exists"),
-        Err(_) => ("failed", ""),
+    let (state, text, error) = match &result {
+        Ok(true) => ("initialised", "created the table", None),
+        Ok(false) => ("unchanged", "the table already exists", None),
+        Err(failure) => ("failed", "", failure.message().map(str::to_owned)),
     };
-    let error = result.as_ref().err().and_then(Failure::message).map(str::to_owned);
     let store = context.store.label(node);
     let line = Line { store, state, max_ttl_ms: None, counts_in_ms: None, error };
 

@@ -85,9 +85,13 @@ fn progress(console: &Console) -> impl FnMut(usize) {
 /// Returns `false` for a native record that another dialect would mistake for a lock, unless
 /// `prefix` asks for such keys.
 pub(super) fn is_listed(name: &LockName, dialect: &str, prefix: &[u8]) -> bool {
-    dialect == Dialect::NATIVE.name()
-        || !name.as_bytes().starts_with(NATIVE_KEYS)
-        || prefix.starts_with(NATIVE_KEYS)
+    if dialect == Dialect::NATIVE.name() {
+        return true;
+    }
+
+    let is_native_record = name.as_bytes().starts_with(NATIVE_KEYS);
+    let wants_native_records = prefix.starts_with(NATIVE_KEYS);
+    !is_native_record || wants_native_records
 }
 
 const NATIVE_KEYS: &[u8] = Dialect::NATIVE_PREFIX.as_bytes();

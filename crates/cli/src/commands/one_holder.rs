@@ -41,10 +41,12 @@ pub(super) async fn apply(
             let output = if context.settings.json {
                 let dialect = client.capabilities().dialect;
                 let record = match &details.state {
-                    Inspection::Held(all) => Record::held(name, all, dialect),
+                    Inspection::Held(summary) => Record::held(name, summary, dialect),
                     _ => Record::new(name, dialect),
                 };
-                record.with_details(&details, true).for_holder(&Entry::from(&holder)).to_line()
+                let has_queue = true;
+                let record = record.with_details(&details, has_queue);
+                record.for_holder(&Entry::from(&holder)).to_line()
             } else {
                 let done = match action {
                     Action::Revoke => "asked for a release by",
@@ -81,12 +83,13 @@ fn affected(
 ) -> HolderView {
     let mut unseen = HolderView::default();
     unseen.number = Some(number);
-    let all = match state {
-        Inspection::Held(all) => Some(all),
+    let summary = match state {
+        Inspection::Held(summary) => Some(summary),
         _ => None,
     };
 
-    let holders = shares.iter_mut().chain(all).chain([&mut unseen]);
+    // Several views may show the holder. Mark them all, and return the first.
+    let holders = shares.iter_mut().chain(summary).chain([&mut unseen]);
     let mut found = None;
     for holder in holders.filter(|holder| holder.number == Some(number)) {
         if matches!(action, Action::Revoke) {

@@ -49,10 +49,12 @@ fn pages() -> io::Result<Vec<(String, String)>> {
     let mut program = Cli::command();
     program.build();
 
-    let mut pages = vec![page("fencelock", program.clone())?];
+    let main_page = page("fencelock", program.clone())?;
+    let mut pages = vec![main_page];
     for command in program.get_subcommands().filter(|command| command.get_name() != "help") {
         let name = format!("fencelock-{}", command.get_name());
-        pages.push(page(&name, command.clone())?);
+        let command_page = page(&name, command.clone())?;
+        pages.push(command_page);
     }
     Ok(pages)
 }

@@ -203,7 +203,10 @@ fn confirm(context: &Context, names: &Names, holder: Option<u64>) -> Result<(), 
         let prompt = format!("fencelock: {question} Type its name to confirm: ");
         (&terminal).write_all(prompt.as_bytes()).map_err(cannot_ask)?;
 
-        let answer = lines.next().transpose().map_err(cannot_ask)?.unwrap_or_default();
+        let answer = match lines.next() {
+            Some(line) => line.map_err(cannot_ask)?,
+            None => String::new(),
+        };
         if answer.trim_end() != name.to_string() {
             return Err(Failure::usage(format!(
                 "the input does not match `{name}`; nothing was released"

@@ -83,8 +83,8 @@ async fn show(
             }
             Inspection::Foreign(kind) => {
                 // In a dialect that was not requested, this is probably unrelated application data.
-                if is_requested {
-                    finding.get_or_insert(Finding::Foreign);
+                if is_requested && finding.is_none() {
+                    finding = Some(Finding::Foreign);
                 }
                 report_foreign(context, client, name, kind, is_requested);
             }

@@ -51,7 +51,8 @@ pub(super) fn execute(arguments: &Watch) -> Result<u8, Failure> {
             let state = match client.inspect(&name).await {
                 Ok(state) => Some(state),
                 Err(error) if exit::of_kind(error.kind()) == Exit::Unavailable => {
-                    if last.is_some() {
+                    let was_available = last.is_some();
+                    if was_available {
                         context.console.warning(&context.failure(&error).to_string());
                     }
                     None
@@ -69,8 +70,8 @@ pub(super) fn execute(arguments: &Watch) -> Result<u8, Failure> {
 
 fn has_changed(before: Option<&Inspection>, after: Option<&Inspection>) -> bool {
     let summary = |holder: &HolderView| {
-        let count = holder.sharing.as_ref().map(|sharing| (sharing.holders, sharing.used));
-        (holder.token_hash.clone(), holder.number, count, holder.waiting)
+        let usage = holder.sharing.as_ref().map(|sharing| (sharing.holders, sharing.used));
+        (holder.token_hash.clone(), holder.number, usage, holder.waiting)
     };
 
     match (before, after) {

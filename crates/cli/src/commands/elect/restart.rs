@@ -73,13 +73,15 @@ pub(super) struct Backoff {
 impl Backoff {
     /// Returns the delay after a term of this length, including its campaign.
     pub(super) fn after(&mut self, term: Duration) -> Duration {
-        self.in_a_row = if term >= LONGEST_PAUSE { 0 } else { self.in_a_row.saturating_add(1) };
+        let was_stable = term >= LONGEST_PAUSE;
+        self.in_a_row = if was_stable { 0 } else { self.in_a_row.saturating_add(1) };
 
         let strategy = RetryStrategy::exponential(FIRST_PAUSE, LONGEST_PAUSE);
         let mut pauses = strategy.start();
         let mut pause = FIRST_PAUSE;
         // Ten steps reach the longest delay.
-        for _ in 0..self.in_a_row.clamp(1, 10) {
+        let steps = self.in_a_row.clamp(1, 10);
+        for _ in 0..steps {
             let chance = fencelock::store::rt::chance();
             pause = pauses.next_delay(chance).unwrap_or(LONGEST_PAUSE);
         }

@@ -41,7 +41,8 @@ pub(super) async fn suspects(context: &Context, max_ttl: Duration) -> BTreeMap<u
     let peer = Peer { store: context.store.label(node), locks };
 
     let recorded = probes.iter().filter_map(|probe| probe.max_ttl).max();
-    if recorded.unwrap_or(QuorumBuilder::MAX_TTL) < max_ttl {
+    let old_max_ttl = recorded.unwrap_or(QuorumBuilder::MAX_TTL);
+    if max_ttl > old_max_ttl {
         context.console.warning(&format!(
             "raising the maximum TTL while locks are held on {}; running clients still assume the \
              old value, so restart them before any client takes a longer lease",
@@ -98,15 +99,16 @@ impl Probe {
 async fn probe(builder: ClientBuilder, max_ttl: Duration) -> Probe {
     let builder = builder.request_timeout(PROBE_TIMEOUT);
     let marker = builder.clone().initialise(max_ttl, IfUsed::Look).await;
-    let is_blank = matches!(marker, Ok(Initialised::Blank));
-    let max_ttl = match marker {
-        Ok(Initialised::Already { max_ttl }) => Some(max_ttl),
-        _ => None,
-    };
-    if marker.is_err() {
+    let Ok(marker) = marker else {
         // Do not wait a second time for an unreachable or unsuitable server.
         return Probe::default();
-    }
+    };
+
+    let is_blank = matches!(marker, Initialised::Blank);
+    let max_ttl = match marker {
+        Initialised::Already { max_ttl } => Some(max_ttl),
+        _ => None,
+    };
 
     let Ok(client) = builder.build() else { return Probe { is_blank, max_ttl, locks: None } };
     let listed = client.list(b"").await;

@@ -19,7 +19,8 @@ pub(super) fn warn(console: &Console, names: &[OsString], command: &[OsString]) 
     let Some(message) = message(names, at, command) else { return };
 
     // A last name, as in `run backup docker -- ...`, is usually meant as one, so `-q` applies.
-    if at + 1 == names.len() {
+    let is_last_name = at + 1 == names.len();
+    if is_last_name {
         console.warning(&message);
     } else {
         console.urgent_warning(&message);
@@ -33,12 +34,13 @@ fn is_program(name: &OsString) -> bool {
 
 fn message(names: &[OsString], at: usize, command: &[OsString]) -> Option<String> {
     let before = quote_all(&names[..at]);
-    let program = quote_all(&names[at..=at]);
+    let program = quoted(&names[at].to_string_lossy());
     let rest = quote_all(&names[at..]);
 
     // The command's arguments may be secret.
-    let local = quote_all(command.get(..1)?);
-    let tail = if command.len() > 1 { format!("{local} ...") } else { local.clone() };
+    let (local, arguments) = command.split_first()?;
+    let local = quoted(&local.to_string_lossy());
+    let tail = if arguments.is_empty() { local.clone() } else { format!("{local} ...") };
 
     Some(format!(
         "`run {before} {rest} -- {tail}` takes {} locks and runs `{local}` directly on this \

@@ -140,10 +140,10 @@ impl<'a> Report<'a> {
     /// Creates a hidden file next to the report, which is removed on drop.
     fn temporary_file(&self) -> io::Result<NamedTempFile> {
         // A rename would replace a device such as /dev/null, or a link such as /dev/stdout.
-        let is_other = fs::symlink_metadata(self.path).is_ok_and(|found| !found.is_file());
+        let is_special = fs::symlink_metadata(self.path).is_ok_and(|found| !found.is_file());
         let is_directory = self.path.as_os_str().as_encoded_bytes().ends_with(b"/");
         let directory = match self.path.parent() {
-            Some(directory) if !is_other && !is_directory => directory,
+            Some(directory) if !is_special && !is_directory => directory,
             _ => return Err(io::Error::other("not a regular file")),
         };
 

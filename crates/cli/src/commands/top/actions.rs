@@ -30,14 +30,11 @@ pub(super) async fn apply(
     app: &RefCell<App>,
 ) {
     while let Some(Request { action, name, holder }) = requests.recv().await {
-        let result = match action {
-            Action::Revoke => client.revoke_if(&name, &holder).await,
-            Action::ForceRelease => client.danger().force_release_if(&name, &holder).await,
-        };
-
-        let done = match action {
-            Action::Revoke => "Revoked",
-            Action::ForceRelease => "Released",
+        let (done, result) = match action {
+            Action::Revoke => ("Revoked", client.revoke_if(&name, &holder).await),
+            Action::ForceRelease => {
+                ("Released", client.danger().force_release_if(&name, &holder).await)
+            }
         };
         let message = match result {
             Ok(Conditional::Applied) => format!("{done} {name}"),

@@ -21,6 +21,8 @@ use crate::base::duration;
 use crate::view;
 
 const HEADER: [&str; 7] = ["", "NAME", "HOLDER", "AGE", "TTL", "FENCING TOKEN", "WAIT"];
+/// The widths of the columns in `HEADER`. The name and the holder share the remaining room.
+const FIXED_WIDTHS: [u16; 7] = [1, 0, 0, 6, 13, 16, 4];
 const NAME: usize = 1;
 const HOLDER: usize = 2;
 const BAR_WIDTH: u32 = 6;
@@ -98,7 +100,8 @@ fn details(app: &App, name: &LockName, holder: &HolderView) -> Paragraph<'static
 }
 
 fn table(frame: &mut Frame<'_>, app: &mut App, area: Rect) {
-    let height = usize::from(area.height.saturating_sub(1)).max(1);
+    let below_header = area.height.saturating_sub(1);
+    let height = usize::from(below_header).max(1);
     let page = scroll_to_selection(app, height);
 
     let widths = widths(area.width, longest(&page, NAME), longest(&page, HOLDER));
@@ -129,12 +132,14 @@ fn scroll_to_selection(app: &mut App, height: usize) -> Vec<[String; 7]> {
     {
         app.cursor = index;
     }
-    app.cursor = app.cursor.min(rows.len().saturating_sub(1));
+    let last_row = rows.len().saturating_sub(1);
+    app.cursor = app.cursor.min(last_row);
     app.selected = rows.get(app.cursor).map(|&(name, entry)| (name.clone(), entry.holder.clone()));
 
     let last_page = rows.len().saturating_sub(height);
     let cursor_at_bottom = app.cursor.saturating_sub(height - 1);
-    app.offset = app.offset.min(last_page).clamp(cursor_at_bottom, app.cursor);
+    let cursor_at_top = app.cursor;
+    app.offset = app.offset.min(last_page).clamp(cursor_at_bottom, cursor_at_top);
 
     app.visible.clear();
     let mut page = Vec::new();
@@ -153,13 +158,14 @@ fn longest(page: &[[String; 7]], column: usize) -> usize {
 
 /// Divides the width. The name and holder columns each get the room that the other does not need.
 fn widths(total: u16, longest_name: usize, longest_holder: usize) -> [Constraint; 7] {
-    let mut widths = [1, 0, 0, 6, 13, 16, 4];
+    let mut widths = FIXED_WIDTHS;
     let gaps = 6;
     let fixed: u16 = widths.iter().sum();
     let room = total.saturating_sub(fixed + gaps);
 
     let name = u16::try_from(longest_name).unwrap_or(room);
     let holder = u16::try_from(longest_holder).unwrap_or(room);
+    // If both are long, the name gets a little more than half.
     let name_share = room / 2 + room / 16;
     let room_for_name = room.saturating_sub(holder).max(name_share);
 
@@ -232,9 +238,12 @@ fn fit(text: &str, width: usize, tail: usize) -> String {
         return text;
     }
 
-    let start = take_columns(text.chars(), width.saturating_sub(tail + 1));
-    let end: Vec<char> = take_columns(text.chars().rev(), tail).collect();
-    start.chain(['~']).chain(end.into_iter().rev()).collect()
+    let head = width.saturating_sub(tail + "~".len());
+    let start = take_columns(text.chars(), head);
+    let mut end: Vec<char> = take_columns(text.chars().rev(), tail).collect();
+    end.reverse();
+
+    start.chain(['~']).chain(end).collect()
 }
 
 fn take_columns(text: impl Iterator<Item = char>, width: usize) -> impl Iterator<Item = char> {

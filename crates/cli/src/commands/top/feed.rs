@@ -64,7 +64,8 @@ pub(super) async fn discover(client: &Client, prefix: &[u8], app: &RefCell<App>)
 
 /// Returns how long to rest after a page that took `elapsed`, and spends `credit` to shorten that.
 fn rest_after_page(elapsed: Duration, transit: Duration, credit: &mut Duration) -> Duration {
-    let idle = transit.min(elapsed * 9 / 10);
+    let max_idle = elapsed * 9 / 10;
+    let idle = transit.min(max_idle);
     let work = elapsed.saturating_sub(idle);
     let full_rest = work * REST_FACTOR;
 

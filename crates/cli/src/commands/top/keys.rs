@@ -25,7 +25,13 @@ pub(super) fn decode(input: &mut Vec<u8>, is_idle: bool) -> Vec<Key> {
 fn first_length(input: &[u8]) -> Option<usize> {
     let length = match input {
         [] | [ESC] => return None,
-        [ESC, b'[' | b'O', rest @ ..] => 3 + rest.iter().position(|byte| *byte >= b'@')?,
+        [ESC, b'[' | b'O', rest @ ..] => {
+            // An escape sequence has an introducer, parameters and one final byte.
+            let introducer = 2;
+            let is_final = |byte: &u8| *byte >= b'@';
+            let parameters = rest.iter().position(is_final)?;
+            introducer + parameters + 1
+        }
         // The leading ones of a UTF-8 sequence give its length.
         [first, ..] => first.leading_ones().clamp(1, 4) as usize,
     };

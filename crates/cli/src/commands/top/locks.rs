@@ -1,6 +1,6 @@
 //! The locks found so far, with filtering and sorting.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -88,15 +88,23 @@ impl Locks {
 
         match sort {
             Sort::Name => {}
-            Sort::Age => {
-                rows.sort_by_key(|(_, entry)| (entry.holder.since.is_none(), entry.holder.since));
-            }
+            Sort::Age => rows.sort_by(|(_, a), (_, b)| oldest_first(&a.holder, &b.holder)),
             Sort::Ttl => {
                 rows.sort_by_key(|(_, entry)| entry.holder.remaining.unwrap_or(Duration::MAX));
             }
             Sort::Waiters => rows.sort_by_key(|(_, entry)| Reverse(entry.holder.waiting)),
         }
         rows
+    }
+}
+
+/// Orders holders by age, with those of unknown age last.
+fn oldest_first(a: &HolderView, b: &HolderView) -> Ordering {
+    match (a.since, b.since) {
+        (Some(a), Some(b)) => a.cmp(&b),
+        (Some(_), None) => Ordering::Less,
+        (None, Some(_)) => Ordering::Greater,
+        (None, None) => Ordering::Equal,
     }
 }
 

@@ -48,7 +48,10 @@ pub(super) fn execute(arguments: &Top) -> Result<u8, Failure> {
     let signal = context::block_on(async {
         tokio::select! {
             result = context.warm_up(&client) => result?,
-            signal = signals.interrupted() => return signal.map(Some).map_err(broken),
+            signal = signals.interrupted() => {
+                let signal = signal.map_err(broken)?;
+                return Ok(Some(signal));
+            }
         }
 
         // Report a wrong URL or permission before taking over the screen.
@@ -86,7 +89,8 @@ async fn interact(
 
     loop {
         let signal = match tokio::time::timeout(KEY_INTERVAL, signals.next()).await {
-            Ok(signal) => Some(signal?),
+            Ok(Ok(signal)) => Some(signal),
+            Ok(Err(error)) => return Err(error),
             Err(_elapsed) => None,
         };
         match signal {
@@ -103,7 +107,10 @@ async fn interact(
         let screen = match &mut screen {
             Some(screen) => screen,
             None if child::is_in_background() => continue,
-            None => screen.insert(Screen::enter()?),
+            None => {
+                let entered = Screen::enter()?;
+                screen.insert(entered)
+            }
         };
 
         let mut app = app.borrow_mut();

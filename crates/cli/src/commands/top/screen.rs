@@ -21,7 +21,8 @@ pub(super) struct Screen {
 impl Screen {
     pub(super) fn enter() -> io::Result<Self> {
         let backend = TermionBackend::new(io::stdout());
-        let terminal = ManuallyDrop::new(Terminal::new(backend)?);
+        let terminal = Terminal::new(backend)?;
+        let terminal = ManuallyDrop::new(terminal);
         let saved = tcgetattr(stdin())?;
         let this = Self { terminal, saved, input: Vec::new() };
 
@@ -42,7 +43,8 @@ impl Screen {
 
     /// Returns the keys typed since the last call, without blocking.
     pub(super) fn keys(&mut self) -> io::Result<Vec<Key>> {
-        let is_idle = rustix::io::ioctl_fionread(stdin())? == 0;
+        let unread = rustix::io::ioctl_fionread(stdin())?;
+        let is_idle = unread == 0;
         if !is_idle {
             let mut buffer = [0; 64];
             let length = rustix::io::read(stdin(), &mut buffer)?;
