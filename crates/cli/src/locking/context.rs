@@ -52,9 +52,13 @@ impl Context {
         let console = Arc::new(Console::new(settings.level));
         notices::show_on(&console);
         let store = Store::choose(&settings, &console)?;
-        if store.is_quorum() && settings.ttl.is_none() {
+        if store.is_quorum()
+            && settings.ttl.is_none()
+            && let Some(max_ttl) = &settings.max_ttl
+            && max_ttl.value < TTL_DEFAULT
+        {
             // The default ttl must not exceed the maximum.
-            settings.ttl = settings.max_ttl.clone().filter(|max| max.value < TTL_DEFAULT);
+            settings.ttl = Some(max_ttl.clone());
         }
 
         let context = Self { settings, console, store };

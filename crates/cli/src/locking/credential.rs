@@ -59,6 +59,9 @@ impl FromStr for Credential {
     type Err = ParseTokenError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.parse::<Ticket>().map(Self::from).or_else(|_| text.parse().map(Self::Token))
+        match text.parse::<Ticket>() {
+            Ok(ticket) => Ok(Self::from(ticket)),
+            Err(_) => text.parse().map(Self::Token),
+        }
     }
 }

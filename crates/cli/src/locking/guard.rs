@@ -27,8 +27,9 @@ pub(crate) enum AnyGuard {
 /// Acquires the lock, exclusively if `mode` is `None`. Fails at once if waiting would deadlock.
 pub(crate) async fn take(mutex: Mutex, mode: Option<LockMode>) -> Result<AnyGuard, Error> {
     if nesting::is_nested() {
-        match lock(mutex.clone().wait(Wait::Never).on_busy(|_| ()), mode).await {
-            Ok(hold) => return Ok(hold),
+        let silent_attempt = mutex.clone().wait(Wait::Never).on_busy(|_| ());
+        match lock(silent_attempt, mode).await {
+            Ok(guard) => return Ok(guard),
             Err(error) if nesting::would_deadlock(&error) => return Err(error),
             // The error may be transient, even if the store was unreachable.
             Err(_) => {}
@@ -38,14 +39,14 @@ pub(crate) async fn take(mutex: Mutex, mode: Option<LockMode>) -> Result<AnyGuar
 }
 
 async fn lock(mutex: Mutex, mode: Option<LockMode>) -> Result<AnyGuard, Error> {
-    Ok(match mode {
-        None => AnyGuard::Exclusive(mutex.lock().await?),
-        Some(LockMode::Shared) => AnyGuard::Shared(RwLock::from_mutex(mutex).read().await?),
+    match mode {
+        None => mutex.lock().await.map(AnyGuard::Exclusive),
+        Some(LockMode::Shared) => RwLock::from_mutex(mutex).read().await.map(AnyGuard::Shared),
         Some(LockMode::Permits { permits, limit }) => {
             let semaphore = Semaphore::from_mutex(mutex, limit);
-            AnyGuard::Permits(semaphore.acquire_many(permits).await?)
+            semaphore.acquire_many(permits).await.map(AnyGuard::Permits)
         }
-    })
+    }
 }
 
 /// Returns the configured mode. Fails if there are several names and it is not exclusive.
@@ -55,7 +56,8 @@ pub(crate) fn mode_of(settings: &Settings, names: &Names) -> Result<Option<LockM
             "supports only one lock name; nest the locks in a fixed order, as in `run A -- \
              fencelock run B -- COMMAND`",
         )),
-        mode => Ok(mode.as_ref().map(|mode| mode.value)),
+        Some(mode) => Ok(Some(mode.value)),
+        None => Ok(None),
     }
 }
 
@@ -106,11 +108,17 @@ impl AnyGuard {
 
     /// Leaves the lock held for its TTL, and returns the credential that now identifies it.
     pub(crate) async fn detach(self) -> Result<Credential, Error> {
-        Ok(match self {
-            AnyGuard::Exclusive(guard) => guard.detach().await?.into(),
-            AnyGuard::Shared(guard) => Credential::Token(guard.leak().await?.token()),
-            AnyGuard::Permits(permit) => Credential::Token(permit.leak().await?.token()),
-        })
+        match self {
+            AnyGuard::Exclusive(guard) => guard.detach().await.map(Credential::from),
+            AnyGuard::Shared(guard) => {
+                let lease = guard.leak().await?;
+                Ok(Credential::Token(lease.token()))
+            }
+            AnyGuard::Permits(permit) => {
+                let lease = permit.leak().await?;
+                Ok(Credential::Token(lease.token()))
+            }
+        }
     }
 
     pub(crate) fn renewal_error(&self) -> Option<Error> {

@@ -50,13 +50,19 @@ impl Store {
     /// unreadable.
     pub(crate) fn choose(settings: &Settings, console: &Console) -> Result<Self, Failure> {
         let is_default = settings.stores.is_none() && settings.distributed.is_none();
-        if is_default && let Some(warning) = default::check_path()? {
-            console.warning(&warning);
+        if is_default {
+            let warning = default::check_path()?;
+            if let Some(warning) = warning {
+                console.warning(&warning);
+            }
         }
 
         let (urls, origin) = match &settings.stores {
             Some(Sourced { value, origin }) => (value.clone(), Some(origin.clone())),
-            None => (vec![default::url(settings.distributed.is_some())?], None),
+            None => {
+                let url = default::url(settings.distributed.is_some())?;
+                (vec![url], None)
+            }
         };
         let nodes = urls.into_iter().map(|url| Node { url, password: None }).collect();
         let mut store = Self {
@@ -349,7 +355,7 @@ impl Node {
 
     /// Returns whether the node can be shared with other machines.
     pub(crate) fn is_remote(&self) -> bool {
-        ![SQLITE, MEMORY].iter().any(|scheme| starts_with(&self.url, scheme))
+        !starts_with(&self.url, SQLITE) && !starts_with(&self.url, MEMORY)
     }
 
     pub(crate) fn is_postgres(&self) -> bool {

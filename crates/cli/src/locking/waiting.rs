@@ -65,7 +65,8 @@ pub(crate) async fn acquire<T>(
         };
 
         let cause = failure.message().unwrap_or_default();
-        if resumes_left == 0 || limit.is_some_and(|limit| began.elapsed() >= limit) {
+        let must_give_up = resumes_left == 0 || limit.is_some_and(|limit| began.elapsed() >= limit);
+        if must_give_up {
             let message = format!("cannot confirm the grant, so it was not used: {cause}");
             return Err(failure.with_message(message));
         }
@@ -161,7 +162,10 @@ fn configured_mutex(context: &Context, request: &Request<'_>, began: Instant) ->
             Some(timeout) => mutex.wait(timeout).retry(RetryStrategy::None),
             None => mutex.wait(Wait::Never),
         },
-        Some(wait) => mutex.wait(Wait::For(wait.value.saturating_sub(began.elapsed()))),
+        Some(wait) => {
+            let left = wait.value.saturating_sub(began.elapsed());
+            mutex.wait(Wait::For(left))
+        }
     }
 }
 
@@ -179,7 +183,8 @@ pub(crate) fn interrupted(
     console.clear_transient();
     let what = names::shown(names);
     console.notice(&format!("stopped by signal {signal} while waiting for {what}"));
-    Failure::silent(u8::try_from(128 + signal).unwrap_or(u8::MAX))
+    let shell_exit_code = u8::try_from(128 + signal).unwrap_or(u8::MAX);
+    Failure::silent(shell_exit_code)
 }
 
 fn refused(
@@ -217,7 +222,8 @@ fn refused(
     failure = failure.with_conflict_code(conflict_code);
 
     if error.is_wait_expired() && !nesting::would_deadlock(error) {
-        return failure.into_skip(!context.console.wants_notices());
+        let is_quiet = !context.console.wants_notices();
+        return failure.into_skip(is_quiet);
     }
     failure
 }
@@ -301,8 +307,8 @@ impl Waiting {
     /// Reports the holder: in a status line on a terminal, otherwise only the first time.
     fn busy(&self, busy: &BusyView) {
         let which = busy.subject(self.name_count);
-        if let Ok(mut last) = self.which.lock() {
-            last.clone_from(&which);
+        if let Ok(mut stored) = self.which.lock() {
+            stored.clone_from(&which);
         }
         if self.is_single_attempt {
             return;
@@ -401,14 +407,19 @@ impl Waiting {
                 continue;
             }
 
-            let line = self.status.lock().ok().and_then(|status| status.first().cloned());
+            let line = match self.status.lock() {
+                Ok(status) => status.first().cloned(),
+                Err(_) => None,
+            };
             let waited = self.began.elapsed();
             let Some(line) = line else { continue };
             if waited < due {
                 continue;
             }
 
-            if !is_standby || self.logged.lock().is_ok_and(|logged| *logged != line) {
+            // A standby waits indefinitely, so it logs only changes.
+            let should_log = !is_standby || self.logged.lock().is_ok_and(|logged| *logged != line);
+            if should_log {
                 self.log(&format!("[{}] ", duration::show(waited)), line);
                 due = waited + Wait::WARN_EVERY;
             }

@@ -47,11 +47,8 @@ pub(super) fn check_path() -> Result<Option<String>, Failure> {
         "{cause}, so the default store is not {intended}; correct the variable or pass --store"
     );
 
-    if mistake.is_relative || path.is_some_and(|path| path.exists()) {
-        Ok(Some(message))
-    } else {
-        Err(Failure::new(Exit::Config, message))
-    }
+    let is_tolerated = mistake.is_relative || path.is_some_and(|path| path.exists());
+    if is_tolerated { Ok(Some(message)) } else { Err(Failure::new(Exit::Config, message)) }
 }
 
 fn default_path() -> Option<PathBuf> {

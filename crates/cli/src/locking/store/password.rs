@@ -31,34 +31,36 @@ pub(super) enum Source {
 impl Source {
     /// Returns one line for all stores, or one line per store.
     fn read(&self, stores: usize) -> Result<Vec<String>, String> {
-        let subject = match self {
-            Self::File(path) => format!("points to {}, which", shown_path(path)),
-            Self::Command(_) => "printed output that".to_owned(),
-        };
-
-        let text = match self {
-            Self::File(path) => text_of(Path::new(path)),
+        let (subject, text) = match self {
+            Self::File(path) => {
+                let subject = format!("points to {}, which", shown_path(path));
+                (subject, text_of(Path::new(path)))
+            }
             Self::Command(script) => {
                 // A `fencelock` call in the command must not run the command again.
                 let script = format!("unset FENCELOCK_STORE_PASSWORD_COMMAND; {script}");
                 let output = child::capture(&script, COMMAND_TIMEOUT, FILE_BYTES_MAX)
                     .map_err(|error| format!("failed: {error}"))?;
-                utf8(output)
+                ("printed output that".to_owned(), utf8(output))
             }
         };
         let text = text.map_err(|error| format!("{subject} can't be read: {error}"))?;
 
         let lines = lines_of(&text, stores);
-        match lines.len() {
-            0 => Err(format!("{subject} contains no password")),
-            count if count == 1 || stores == 1 || count == stores => {
-                Ok(lines.into_iter().map(str::to_owned).collect())
-            }
-            count => Err(format!(
+        let count = lines.len();
+        if count == 0 {
+            return Err(format!("{subject} contains no password"));
+        }
+
+        let fits_stores = count == 1 || stores == 1 || count == stores;
+        if !fits_stores {
+            return Err(format!(
                 "{subject} has {count} passwords for {stores} stores; give one for all stores or \
                  one per store"
-            )),
+            ));
         }
+
+        Ok(lines.into_iter().map(str::to_owned).collect())
     }
 
     /// Returns a provider that yields `first`, and after that the result of `reread`.
@@ -103,7 +105,8 @@ pub(super) fn assign(nodes: &mut [Node], source: &Source, origin: &Origin) -> Re
             continue;
         }
         let first = line_for(index, &lines);
-        if is_blank(&first) || (is_shared && has_password(&node.url)) {
+        let keeps_own_password = is_shared && has_password(&node.url);
+        if is_blank(&first) || keeps_own_password {
             continue;
         }
 
@@ -127,14 +130,15 @@ fn lines_of(text: &str, stores: usize) -> Vec<&str> {
     // Some editors add a byte order mark.
     let all: Vec<&str> = text.trim_start_matches('\u{feff}').lines().collect();
     let last_password = all.iter().rposition(|line| !is_blank(line));
-    let used = last_password.map_or(0, |last| last + 1);
+    let Some(last_password) = last_password else { return Vec::new() };
+    let trimmed = &all[..=last_password];
 
     // With one line for each store, a blank line stands for a store without a password.
-    if stores > 1 && used > 1 {
-        if used == stores {
-            return all[..used].to_vec();
+    if stores > 1 && trimmed.len() > 1 {
+        if trimmed.len() == stores {
+            return trimmed.to_vec();
         }
-        let has_gaps = all[..used].iter().any(|line| is_blank(line));
+        let has_gaps = trimmed.iter().any(|line| is_blank(line));
         if all.len() == stores && !has_gaps {
             return all;
         }
@@ -148,8 +152,9 @@ fn is_blank(line: &str) -> bool {
 }
 
 fn text_of(path: &Path) -> io::Result<String> {
+    let file = fs::File::open(path)?;
     let mut bytes = Vec::new();
-    fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
     }
