@@ -62,7 +62,8 @@ fn target_from_environment() -> Option<(SocketAddr, Duration)> {
     }
 
     let micros = env::var("WATCHDOG_USEC").ok()?;
-    let timeout = Duration::from_micros(micros.parse().ok()?);
+    let micros: u64 = micros.parse().ok()?;
+    let timeout = Duration::from_micros(micros);
     let interval = INTERVAL_MIN.max(timeout / BEATS_PER_TIMEOUT);
 
     let socket = env::var_os("NOTIFY_SOCKET")?;

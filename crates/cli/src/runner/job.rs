@@ -141,7 +141,8 @@ impl Runner<'_> {
         let clock = self.client.clock();
         // A hand-off or a slow grant can leave only moments until TERM is due. Renew it first.
         let headroom = self.timing.term_at(guard.deadline()).saturating_since(clock.now());
-        if headroom > self.timing.lease() / 4 {
+        let min_headroom = self.timing.lease() / 4;
+        if headroom > min_headroom {
             return Ok(());
         }
 
@@ -156,7 +157,8 @@ impl Runner<'_> {
         }
 
         self.check_signals(signals)?;
-        if self.timing.term_at(guard.deadline()) > clock.now() {
+        let has_time_to_run = self.timing.term_at(guard.deadline()) > clock.now();
+        if has_time_to_run {
             return Ok(());
         }
 
@@ -264,14 +266,15 @@ impl Runner<'_> {
     /// on the others. On a quorum, one node may have seen a failed release while the others lost
     /// the lease. In an election, a former leader must always stop.
     fn command_may_release(&self) -> bool {
-        let is_one = self.job.names.len() == 1 && !self.context.store.is_quorum();
-        self.context.settings.export_token && is_one && !self.is_election()
+        let is_single_record = self.job.names.len() == 1 && !self.context.store.is_quorum();
+        self.context.settings.export_token && is_single_record && !self.is_election()
     }
 
     /// Builds the command and its environment.
     fn command(&self, guard: &AnyGuard) -> Command {
         let mut words = self.job.command.iter();
-        let mut command = Command::new(words.next().cloned().unwrap_or_default());
+        let program = words.next().cloned().unwrap_or_default();
+        let mut command = Command::new(program);
         command.args(words);
 
         let export = self.context.settings.export_token;

@@ -61,7 +61,8 @@ impl Lease<'_> {
             tokio::select! {
                 biased;
                 changed = self.guard.deadline_changed(deadline) => {
-                    if changed == Moment::START || !self.guard.is_valid() {
+                    let is_lost = changed == Moment::START || !self.guard.is_valid();
+                    if is_lost {
                         let reason = self.guard.lost().await;
                         self.lost(reason, deadline);
                         return std::future::pending().await;

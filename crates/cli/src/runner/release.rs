@@ -1,5 +1,7 @@
 //! Releases the lock after the command, and derives the exit code from the result.
 
+use std::time::Duration;
+
 use fencelock::Released;
 
 use super::job::{Ended, Runner};
@@ -15,11 +17,17 @@ impl Runner<'_> {
     /// Releases the lock, or leaves it to expire after `--min-hold`.
     pub(super) async fn release(&self, guard: AnyGuard) -> Released {
         let now = self.client.clock().now();
-        let rest = guard.min_hold_end().map(|end| end.saturating_since(now)).unwrap_or_default();
+        let min_hold_left = match guard.min_hold_end() {
+            Some(end) => end.saturating_since(now),
+            None => Duration::ZERO,
+        };
         let was_valid = guard.is_valid();
 
         let result = guard.try_release().await;
-        let released = *result.as_ref().unwrap_or(&Released::Unknown);
+        let released = match result {
+            Ok(released) => released,
+            Err(_) => Released::Unknown,
+        };
         self.unconfirmed.set(released == Released::Unknown);
 
         let problem = match result {
@@ -34,10 +42,10 @@ impl Runner<'_> {
         self.context.console.detail(|| {
             let what = names::shown(self.job.names);
             let store = &self.store;
-            if rest.is_zero() || released != Released::Held {
+            if min_hold_left.is_zero() || released != Released::Held {
                 format!("{} [{store}]", describe_release(&what, released))
             } else {
-                let rest = duration::show(rest);
+                let rest = duration::show(min_hold_left);
                 format!("{what} stays held for another {rest} (--min-hold) [{store}]")
             }
         });

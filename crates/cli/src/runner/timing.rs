@@ -42,17 +42,18 @@ impl Timing {
         let duration = ttl.min(max_hold.unwrap_or(ttl));
         let kill_margin = KILL_MARGIN_MIN.max(duration / KILL_MARGIN_SHARE);
 
+        let max_time_to_stop = duration / 2;
         if let Some(explicit) = &settings.grace
-            && explicit.value.saturating_add(kill_margin) > duration / 2
+            && explicit.value.saturating_add(kill_margin) > max_time_to_stop
         {
-            let (longer, bound) = if duration < ttl {
+            let (flag, bound) = if duration < ttl {
                 ("max-hold", &settings.max_hold)
             } else {
                 ("ttl", &settings.ttl)
             };
-            let most = (duration / 2).saturating_sub(kill_margin);
+            let most = max_time_to_stop.saturating_sub(kill_margin);
             let failure = explicit.origin.fail(&format!(
-                "of {} is too long for a {longer} of {}: use at most {}, or a longer --{longer}",
+                "of {} is too long for a {flag} of {}: use at most {}, or a longer --{flag}",
                 duration::show(explicit.value),
                 duration::show(duration),
                 duration::show(most)
