@@ -35,8 +35,9 @@ impl<'a> From<&'a HolderView> for Entry<'a> {
 
 /// Returns the reported holders, starting with the latest.
 pub(crate) fn each(holder: &HolderView) -> Vec<Entry<'_>> {
-    let Some(sharing) = holder.sharing.as_deref().filter(|sharing| sharing.holders > 1) else {
-        return vec![holder.into()];
+    let sharing = match holder.sharing.as_deref() {
+        Some(sharing) if sharing.holders > 1 => sharing,
+        _ => return vec![holder.into()],
     };
 
     let mut entries = vec![latest(holder, sharing)];
@@ -48,14 +49,19 @@ pub(crate) fn each(holder: &HolderView) -> Vec<Entry<'_>> {
 fn latest<'a>(holder: &'a HolderView, sharing: &SharingView) -> Entry<'a> {
     let mut entry = Entry { view: holder, left: None, revoked: None, unattended: None };
 
+    // The total is the longest lease of any holder.
     if let Some(left) = holder.remaining
         && all_others(sharing, |other| other.remaining.is_some_and(|theirs| theirs < left))
     {
         entry.left = Some(left);
     }
+
+    // The lock counts as revoked if any holder is.
     if !holder.revoked || all_others(sharing, |other| !other.revoked) {
         entry.revoked = Some(holder.revoked);
     }
+
+    // The lock counts as unattended only if every holder is.
     if holder.unattended || all_others(sharing, |other| other.unattended) {
         entry.unattended = Some(holder.unattended);
     }
@@ -103,11 +109,11 @@ pub(crate) fn find_holder<'a>(holder: &'a HolderView, token_hash: &str) -> Optio
 
 /// Describes the holder, or the number of holders and the latest one.
 pub(crate) fn describe_holders(holder: &HolderView) -> String {
-    let last = describe_one(holder);
+    let latest = describe_one(holder);
     let taken = taken(holder).map_or(String::new(), |taken| format!(" ({taken})"));
     match count(holder) {
-        0 | 1 => format!("{last}{taken}"),
-        several => format!("{several} holders{taken}, latest {last}"),
+        0 | 1 => format!("{latest}{taken}"),
+        several => format!("{several} holders{taken}, latest {latest}"),
     }
 }
 
@@ -176,7 +182,9 @@ pub(super) fn unit(kind: Kind) -> &'static str {
 }
 
 fn is_complete(sharing: &SharingView) -> bool {
-    usize::try_from(sharing.holders).is_ok_and(|holders| holders <= sharing.others.len() + 1)
+    // The latest holder is not among the others.
+    let listed = sharing.others.len() + 1;
+    usize::try_from(sharing.holders).is_ok_and(|holders| holders <= listed)
 }
 
 #[cfg(test)]

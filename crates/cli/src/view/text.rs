@@ -96,7 +96,8 @@ fn waiters(details: &DetailsView) -> Vec<(&'static str, String)> {
         lines.push(("waiter", format!("{position}. {}", waiter_line(waiter))));
     }
 
-    let unlisted = usize::try_from(details.waiting).unwrap_or(0).saturating_sub(lines.len());
+    let total = usize::try_from(details.waiting).unwrap_or(0);
+    let unlisted = total.saturating_sub(lines.len());
     if lines.len() == DetailsView::MAX_WAITERS && unlisted > 0 {
         lines.push(("waiter", format!("and {unlisted} more")));
     }
@@ -136,7 +137,8 @@ fn together(holder: &HolderView, shares: &[HolderView]) -> Vec<(&'static str, St
     };
     let mut lines: Vec<_> = seen.iter().map(|entry| ("holder", holder_line(entry))).collect();
 
-    let unlisted = usize::try_from(holders::count(holder)).unwrap_or(0).saturating_sub(seen.len());
+    let total = usize::try_from(holders::count(holder)).unwrap_or(0);
+    let unlisted = total.saturating_sub(seen.len());
     if unlisted > 0 {
         lines.push(("holder", format!("and {unlisted} more")));
     }
@@ -208,11 +210,13 @@ fn align(rows: &[[String; 4]]) -> String {
     let mut text = String::new();
     for row in rows {
         for (column, cell) in row.iter().enumerate() {
-            if column + 1 == row.len() {
-                text.push_str(cell);
-            } else {
-                let rest = widths[column].saturating_sub(cell.width());
-                text.push_str(&format!("{cell}{:rest$}  ", ""));
+            text.push_str(cell);
+
+            let is_last_column = column + 1 == row.len();
+            if !is_last_column {
+                let padding = widths[column].saturating_sub(cell.width());
+                text.push_str(&" ".repeat(padding));
+                text.push_str("  ");
             }
         }
         text.push('\n');
