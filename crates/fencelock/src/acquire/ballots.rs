@@ -56,7 +56,8 @@ fn yield_until(wait: &WaitState<'_>) -> Moment {
     let now = context.clock.now();
 
     // Spend at most a quarter of the wait on this. The round trip may also date from a stall.
-    let longest = (wait.deadline.time_left(now) / 4).min(context.settings.request_timeout);
+    let time_left = wait.deadline.time_left(now);
+    let longest = (time_left / 4).min(context.settings.request_timeout);
     let pause = window + jitter(window);
     now.saturating_add(pause.min(longest))
 }

@@ -84,10 +84,11 @@ impl Plan {
         }
 
         let is_raw = can.whole_values && options.raw_metadata.is_some();
+        let claim = claim::choose(options.claim, ttl.as_duration())?;
         Ok(Self {
             request: Arc::new(request),
             is_raw,
-            claim: claim::choose(options.claim, ttl.as_duration())?,
+            claim,
             token: None,
             lease_options: LeaseOptions { renewal: options.renewal, policy },
         })

@@ -219,7 +219,8 @@ impl QueueEntry {
         }
 
         self.schedule.resend_by(due);
-        if wait.is_over() && self.last_request.is_some() && !wait.has_request_left() {
+        let was_ever_queued = self.last_request.is_some();
+        if wait.is_over() && was_ever_queued && !wait.has_request_left() {
             return Err(wait.expired());
         }
         self.send(wait).await
@@ -272,7 +273,7 @@ impl QueueEntry {
         if error.retry() == RetryAdvice::Later {
             match back_off(wait, error, tried_at).await {
                 Ok(()) => return Ok(None),
-                Err(last) => error = last,
+                Err(final_error) => error = final_error,
             }
         }
 

@@ -205,8 +205,13 @@ impl Followers for Gate<Queue> {
             if queue.key.class != Class::Passing {
                 return None;
             }
-            let wanted = if waiting > 0 { queue.range.max(FIRST_RANGE) - 1 } else { 0 };
-            Some(wanted)
+            if waiting == 0 {
+                return Some(0);
+            }
+
+            // The grant itself has the first token of the range.
+            let range = queue.range.max(FIRST_RANGE);
+            Some(range - 1)
         })
     }
 }

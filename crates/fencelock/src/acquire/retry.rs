@@ -129,8 +129,9 @@ pub(super) fn after_lease(busy: &Busy) -> Duration {
 /// Returns the window over which the waiters of a quorum spread their ballots, so that one usually
 /// finishes before the next starts.
 pub(super) fn ballot_window(context: &Context, collisions: u32) -> Duration {
-    let factor = 2 << collisions.min(MOST_DOUBLINGS);
-    context.round_trip.typical().saturating_mul(factor).max(ONE_TICK)
+    let doublings = collisions.min(MOST_DOUBLINGS);
+    let round_trips = 2 << doublings;
+    context.round_trip.typical().saturating_mul(round_trips).max(ONE_TICK)
 }
 
 /// Pauses after a transient error of the request sent at `tried_at`, or returns the error that ends

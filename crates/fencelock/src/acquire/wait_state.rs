@@ -244,7 +244,8 @@ impl<'a> WaitState<'a> {
         self.failures.reset_pauses();
         // The release of a set does not tell whether it ended a reservation. A set that finds one
         // instead of a holder has seen the turn of an earlier set, which serves as well.
-        self.set_has_turn(names.len() > 1 && busy.holder.reserved);
+        let is_set = names.len() > 1;
+        self.set_has_turn(is_set && busy.holder.reserved);
 
         self.followers.report_busy(self.context, &view, now);
         self.wake_owner(busy);

@@ -31,7 +31,7 @@ pub(super) async fn find(
 
 fn proof_if_carrying(holder: Holder, chosen: &ChosenToken) -> Option<Proof> {
     // Every lock with a chosen token expires. Any other value is unrelated data.
-    holder.remaining?;
+    let _expires_in = holder.remaining?;
 
     if let Some(value) = holder.value {
         let is_carried = chosen.matches(value.reveal());

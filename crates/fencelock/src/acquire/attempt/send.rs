@@ -126,7 +126,8 @@ impl PendingAcquire {
         let slot = WindowSlot::acquire(&self.context, &self.request.names, traffic, limit).await;
         cancellation.disarm();
 
-        self.slot = Some(slot?);
+        let slot = slot?;
+        self.slot = Some(slot);
         self.is_admitted = true;
         Ok(())
     }
@@ -195,7 +196,8 @@ impl PendingAcquire {
         };
 
         let was_accepted = wait.contention.has_waited() || self.queued;
-        if !was_accepted || *permits > stored || *limit == stored {
+        let still_fits = *permits <= stored;
+        if !was_accepted || !still_fits || *limit == stored {
             return false;
         }
         *limit = stored;

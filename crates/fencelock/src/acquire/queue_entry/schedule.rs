@@ -57,8 +57,8 @@ impl Waiter<'_> {
     /// Returns the time to find a grant without a wakeup. Further back, a waiter can poll less often,
     /// because each exclusive holder ahead of it takes a poll and a release.
     fn pace(&self) -> Duration {
-        let ahead = if self.mode.is_exclusive() { self.place } else { 0 };
-        let until_first = self.time_to_serve(ahead).min(self.claim);
+        let waiters_ahead = if self.mode.is_exclusive() { self.place } else { 0 };
+        let until_first = self.time_to_serve(waiters_ahead).min(self.claim);
         let pace = SHORTEST_PACE.max(self.reaction()).max(until_first);
         self.within_ttl(pace).into()
     }
