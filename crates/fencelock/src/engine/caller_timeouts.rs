@@ -204,8 +204,9 @@ impl Backlog {
 
     /// A client that makes only a small share of the calls sees the backlog only now and then.
     fn is_current(&self, now: Moment) -> bool {
-        let timeouts = if self.turns == Turns::Inferred { 16 } else { 4 };
-        now.saturating_since(self.seen) < self.timeout().saturating_mul(timeouts)
+        let factor = if self.turns == Turns::Inferred { 16 } else { 4 };
+        let remembered_for = self.timeout().saturating_mul(factor);
+        now.saturating_since(self.seen) < remembered_for
     }
 
     fn is_wasting_turns(&self, now: Moment) -> bool {

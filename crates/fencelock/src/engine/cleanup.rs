@@ -65,12 +65,12 @@ async fn keep(
     by: Moment,
 ) -> StoreResult<Released> {
     // Renew first, to extend a lease that is too short and to mark it as unattended.
-    let mut last = RenewRequest::new(request.names.clone(), request.token, ttl);
-    last.retain = request.retain;
-    last.value.clone_from(&request.value);
-    last.mode.clone_from(&request.mode);
-    last.unattended = true;
-    let reply = context.renew(&last, by).await.result?;
+    let mut renewal = RenewRequest::new(request.names.clone(), request.token, ttl);
+    renewal.retain = request.retain;
+    renewal.value.clone_from(&request.value);
+    renewal.mode.clone_from(&request.mode);
+    renewal.unattended = true;
+    let reply = context.renew(&renewal, by).await.result?;
 
     let answered = |answer| {
         let answered = Reply::new(answer).with_incarnation(reply.incarnation.clone());
@@ -161,8 +161,14 @@ impl InFlight {
     /// Counts a copy before it is sent, and returns the deadline to send with it.
     pub(crate) fn add(&mut self, context: &Context, by: Moment) -> Option<StoreTime> {
         let deadline = context.store_deadline(by);
-        self.unlimited |= deadline.is_none();
-        self.deadline = self.deadline.max(deadline);
+        match deadline {
+            Some(new) => {
+                let latest = self.deadline.unwrap_or(new);
+                self.deadline = Some(latest.max(new));
+            }
+            None => self.unlimited = true,
+        }
+
         self.last_by = self.last_by.max(by);
         self.count += 1;
         deadline
@@ -170,7 +176,8 @@ impl InFlight {
 
     /// Returns the job that undoes the request, which asked for a lease of `ttl`.
     pub(crate) fn clean_up(&self, release: ReleaseRequest, ttl: Ttl) -> Job {
-        Job::of_request(release, self.copies(), self.last_by.saturating_add(ttl.into()))
+        let give_up = self.last_by.saturating_add(ttl.into());
+        Job::of_request(release, self.copies(), give_up)
     }
 
     pub(crate) fn copies(&self) -> Copies {

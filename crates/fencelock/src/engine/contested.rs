@@ -50,11 +50,14 @@ impl<T: Clone> Contested<T> {
         stands: impl FnOnce(&T) -> bool,
     ) -> Option<T> {
         let mut known = self.names();
-        let standing = known.get(names.first()).cloned().filter(stands);
-        if standing.is_none() {
-            Self::insert(&mut known, names, value);
+        if let Some(standing) = known.get(names.first())
+            && stands(standing)
+        {
+            return Some(standing.clone());
         }
-        standing
+
+        Self::insert(&mut known, names, value);
+        None
     }
 
     fn insert(known: &mut HashMap<LockName, T>, names: &Names, value: T) {

@@ -389,7 +389,8 @@ impl Context {
 
     /// Marks the client as closed. Returns `false` if it already was.
     pub(crate) fn close(&self) -> bool {
-        !self.closed.swap(true, Ordering::AcqRel)
+        let was_closed = self.closed.swap(true, Ordering::AcqRel);
+        !was_closed
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -478,7 +479,8 @@ impl Context {
     /// Ends validity, queues the release of any remaining lease, and reports the loss. The
     /// release waits until scoped work has ended.
     pub(crate) fn lose(&self, cell: &Arc<LeaseCell>, reason: LossReason) {
-        if !cell.lose(reason) {
+        let was_live = cell.lose(reason);
+        if !was_live {
             return;
         }
 
@@ -530,7 +532,8 @@ impl Host for Context {
     }
 
     fn monitor(&self, gate: Weak<dyn Monitored>) {
-        if self.stalls.add(gate) {
+        let is_first = self.stalls.add(gate);
+        if is_first {
             self.keeper.schedule_stall_check(self.clock.now());
         }
     }

@@ -119,7 +119,8 @@ impl<B> Slot<B> {
         } else {
             P::LONGEST_HOLD
         };
-        stalls::INTERVAL * self.missed >= limit
+        let idle_for = stalls::INTERVAL * self.missed;
+        idle_for >= limit
     }
 }
 
@@ -238,7 +239,9 @@ impl<P: Policy> State<P> {
             return Some(priority);
         }
 
-        let mut rotation = (self.next_lane..priority).chain(0..priority);
+        let rest_of_round = self.next_lane..priority;
+        let next_round = 0..priority;
+        let mut rotation = rest_of_round.chain(next_round);
         rotation.find(|&lane| !self.lanes[lane].is_empty())
     }
 
@@ -309,6 +312,19 @@ impl<P: Policy> State<P> {
         stalled
     }
 
+    /// Counts a missed check for every slot, and returns the wakers of their tasks. A task that
+    /// still runs resets its count when it is woken.
+    fn probe_slots(&mut self) -> Vec<Waker> {
+        let mut wakers = Vec::new();
+        for slot in self.slots.values_mut() {
+            slot.missed += 1;
+            if let Some(waker) = slot.waker.take() {
+                wakers.push(waker);
+            }
+        }
+        wakers
+    }
+
     fn needs_another_check(&self) -> bool {
         self.joined
             || self.waiting() > 0
@@ -362,7 +378,9 @@ impl<P: Policy> SlotHandle<P> {
         let is_known = state.lanes[lane].contains_key(&self.number);
         if !is_known && !state.slots.contains_key(&self.number) {
             state.joined = true;
-            state.rejoined |= !is_first_poll;
+            if !is_first_poll {
+                state.rejoined = true;
+            }
             state.enter_if_free(self.number, waiter);
         }
 
@@ -451,7 +469,8 @@ impl<P: Policy> SlotHandle<P> {
     pub(crate) fn take_baton(&self) -> Option<P::Baton> {
         let mut state = self.gate.state();
         state.lanes[Lane::Normal as usize].remove(&self.number);
-        state.slots.get_mut(&self.number)?.baton.take()
+        let slot = state.slots.get_mut(&self.number)?;
+        slot.baton.take()
     }
 
     /// Leaves the queue or frees the slot, as dropping the handle does.
@@ -488,24 +507,21 @@ impl<P: Policy> Drop for SlotHandle<P> {
 impl<P: Policy> Monitored for Gate<P> {
     fn check(&self) -> bool {
         let mut woken = Vec::new();
-        let (stalled, is_monitored) = self.change(|state| {
+        let mut stalled = Vec::new();
+        let is_monitored = self.change(|state| {
             // A long roll call delays the tasks that have slots, which is no stall.
             if state.rejoined {
                 state.rejoined = false;
-                return (Vec::new(), true);
+                return true;
             }
 
-            let stalled = state.reclaim_stalled();
-            for slot in state.slots.values_mut() {
-                slot.missed += 1;
-                if let Some(waker) = slot.waker.take() {
-                    woken.push(waker);
-                }
-            }
+            stalled = state.reclaim_stalled();
+            woken = state.probe_slots();
 
             // More waiters of the same runtime or future may follow, so skip all of them at once.
             state.cooldown = state.cooldown.saturating_sub(1);
-            if state.cooldown == 0 && stalled.iter().any(|slot| !slot.is_running) {
+            let any_never_started = stalled.iter().any(|slot| !slot.is_running);
+            if any_never_started && state.cooldown == 0 {
                 state.cooldown = state.waiting() / WAKEUPS_PER_CHECK;
                 woken.extend(state.roll_call());
             }
@@ -515,7 +531,7 @@ impl<P: Policy> Monitored for Gate<P> {
             if !state.is_monitored {
                 state.cooldown = 0;
             }
-            (stalled, state.is_monitored)
+            state.is_monitored
         });
 
         drop(stalled);

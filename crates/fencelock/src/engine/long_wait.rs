@@ -40,11 +40,12 @@ impl LongWait {
             return;
         }
 
-        let next = now.saturating_add(context.settings.warn_after.saturating_mul(Wait::SILENCE));
-        let silence = context.silent_until.note_unless(names, next, |until| now < *until);
-        self.due = silence.unwrap_or(next);
+        let silence = context.settings.warn_after.saturating_mul(Wait::SILENCE);
+        let next = now.saturating_add(silence);
+        let silenced_until = context.silent_until.note_unless(names, next, |until| now < *until);
+        self.due = silenced_until.unwrap_or(next);
 
-        if silence.is_none() {
+        if silenced_until.is_none() {
             let waited = rounded(now.saturating_since(self.since));
             let cause = cause();
             tracing::warn!(

@@ -114,8 +114,10 @@ pub(crate) async fn is_held_by(context: &Context, names: &Names, owner: &Owner) 
 }
 
 async fn current_owner(context: &Context, names: &Names) -> Option<Owner> {
-    let Inspection::Held(holder) = inspect(context, names).await? else { return None };
-    holder.sharing?.owner
+    match inspect(context, names).await {
+        Some(Inspection::Held(holder)) => holder.sharing.and_then(|sharing| sharing.owner),
+        _ => None,
+    }
 }
 
 /// Unregisters a waiter when dropped.

@@ -47,7 +47,8 @@ async fn fetch(
     request.listener = listener;
 
     let response = context.renew_lease(cell, &request).await?;
-    match response.result.ok()?.answer {
+    let reply = response.result.ok()?;
+    match reply.answer {
         Renewed::Extended { remaining, last_fence, waiting, revoked } => {
             // Apply the renewal too. The keeper handles a lease that has expired.
             let _renewal = cell.renewed(request.ttl, remaining, response.sent, context.clock.now());

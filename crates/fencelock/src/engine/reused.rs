@@ -41,7 +41,8 @@ impl ReusedValues {
         }
 
         let entry = entries.entry((request.names.clone(), Arc::new(request.value())));
-        let value = Arc::clone(&entry.key().1);
+        let (_, stored_value) = entry.key();
+        let value = Arc::clone(stored_value);
         let latest = entry.or_insert_with(|| Arc::new(rt::sync::Mutex::new(request.token)));
         (value, Arc::clone(latest))
     }
@@ -50,10 +51,11 @@ impl ReusedValues {
     pub(crate) fn latest(&self, release: &ReleaseRequest) -> Option<Latest> {
         let value = release.value.as_ref()?;
         let entries = self.entries.lock().ignore_poison();
-        let (key, latest) = entries.get_key_value(&(release.names.clone(), Arc::clone(value)))?;
+        let key = (release.names.clone(), Arc::clone(value));
+        let ((_, stored_value), latest) = entries.get_key_value(&key)?;
 
         // An equal value in another allocation comes from another client's ticket.
-        if !Arc::ptr_eq(&key.1, value) {
+        if !Arc::ptr_eq(stored_value, value) {
             return None;
         }
         Some(Arc::clone(latest))

@@ -71,25 +71,14 @@ impl Subscriptions {
         }
 
         let opened = {
-            let mut slots = self.slots();
+            let slots = self.slots();
             match slots.get(&runtime) {
                 Some(Slot::Live { subscriber, .. }) if !subscriber.is_broken() => {
                     return Some(Arc::clone(subscriber));
                 }
                 Some(Slot::Unavailable(until)) if context.clock.now() < *until => return None,
                 Some(Slot::Opening(opened)) => Arc::clone(opened),
-                _ => {
-                    let opened = Arc::<rt::sync::SetOnce<()>>::default();
-                    let old = slots.insert(runtime, Slot::Opening(Arc::clone(&opened)));
-                    drop(slots);
-                    drop(old);
-
-                    let context = Arc::clone(context);
-                    let opening =
-                        Opening { context, runtime, slot: None, done: Arc::clone(&opened) };
-                    try_spawn(opening.run());
-                    opened
-                }
+                _ => Opening::start(context, runtime, slots),
             }
         };
 
@@ -126,6 +115,25 @@ struct Opening {
 }
 
 impl Opening {
+    /// Marks the runtime's slot as opening, and subscribes in a new task. Returns the event that
+    /// the task sets when it ends.
+    fn start(
+        context: &Arc<Context>,
+        runtime: rt::RuntimeId,
+        mut slots: MutexGuard<'_, HashMap<rt::RuntimeId, Slot>>,
+    ) -> Arc<rt::sync::SetOnce<()>> {
+        let done = Arc::new(rt::sync::SetOnce::new());
+        let old = slots.insert(runtime, Slot::Opening(Arc::clone(&done)));
+        // Dropping a subscription calls the store, so unlock first.
+        drop(slots);
+        drop(old);
+
+        let context = Arc::clone(context);
+        let opening = Self { context, runtime, slot: None, done: Arc::clone(&done) };
+        try_spawn(opening.run());
+        done
+    }
+
     async fn run(mut self) {
         let context = &self.context;
         let by = context.timeouts().repeatable(Moment::NEVER);
@@ -217,7 +225,11 @@ pub(crate) async fn revoked(context: &Arc<Context>, cell: &Arc<LeaseCell>) {
 /// Routes wakeups to a lease granted without a subscription, and returns the listener to send with
 /// its next renewal. Returns `None` if it is already routed or cannot be.
 pub(crate) async fn begin(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Option<ListenerId> {
-    if cell.route.get().is_some() || !cell.limits.begin_to_listen() {
+    if cell.route.get().is_some() {
+        return None;
+    }
+    let is_first_to_listen = cell.limits.begin_to_listen();
+    if !is_first_to_listen {
         return None;
     }
 

@@ -160,13 +160,13 @@ impl Class {
 
     /// Returns when this class next has work.
     pub(super) fn next(&self, class: u32, leases: usize) -> Moment {
-        let end = self.ready.first();
-        let start = if end == Moment::NEVER || self.running >= Self::RUNNING_MAX {
-            end
-        } else {
-            self.next_start(gap(class, leases)).min(end)
-        };
-        self.waiting.first().min(self.exact.first()).min(start)
+        let mut ready_due = self.ready.first();
+        let can_start_batch = ready_due != Moment::NEVER && self.running < Self::RUNNING_MAX;
+        if can_start_batch {
+            let start = self.next_start(gap(class, leases));
+            ready_due = ready_due.min(start);
+        }
+        self.waiting.first().min(self.exact.first()).min(ready_due)
     }
 
     /// Returns the earliest start, allowing a burst of `RUNNING_MAX` batches after a pause.
@@ -210,6 +210,7 @@ fn gather(timers: &mut Timers, slab: &mut Slab, room: &mut usize, batch: &mut Ve
 fn gap(class: u32, leases: usize) -> Duration {
     const LONGEST: Duration = Duration::from_millis(10);
     let batches = u32::try_from(leases / RenewRequest::MAX_BATCH).unwrap_or(u32::MAX);
-    let spread = shortest(class) / 36;
+    let renewal_interval = shortest(class) / 3;
+    let spread = renewal_interval / 12;
     (spread / batches.saturating_add(1)).min(LONGEST)
 }

@@ -272,9 +272,12 @@ impl Job {
                 // A freed lease accounts for a single copy. With several, only the deadline rules
                 // them out, because the next grant replaces the remembered token. A withdrawn entry
                 // proves nothing: an earlier, answered request may have created it.
-                let only = reply.answer == Released::Held && count == 1;
-                let refused = deadline.zip(reply.at).is_some_and(|(deadline, at)| at > deadline);
-                only || refused
+                let freed_only_copy = reply.answer == Released::Held && count == 1;
+                let is_past_deadline = match (deadline, reply.at) {
+                    (Some(deadline), Some(at)) => at > deadline,
+                    _ => false,
+                };
+                freed_only_copy || is_past_deadline
             }
         }
     }

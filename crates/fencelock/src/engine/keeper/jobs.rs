@@ -54,7 +54,8 @@ impl Jobs {
     /// Starts a job that still waits for its first attempt, whether or not a slot is free.
     pub(super) fn start_one(&mut self, key: JobKey) -> Option<Job> {
         let job = self.waiting.remove(&key)?;
-        self.running.insert(key.1, job.unconfirmed());
+        let (_, id) = key;
+        self.running.insert(id, job.unconfirmed());
         Some(job)
     }
 
@@ -83,7 +84,8 @@ impl Jobs {
         let mut started = Vec::new();
         while self.running.len() < Self::RUNNING_MAX
             && let Some(first) = self.waiting.first_entry()
-            && first.key().0 <= now
+            && let (due, _) = *first.key()
+            && due <= now
         {
             let ((_, id), job) = first.remove_entry();
             self.running.insert(id, job.unconfirmed());
@@ -96,7 +98,8 @@ impl Jobs {
     pub(super) fn ended(&mut self, id: u64, again: Option<(Moment, Job)>) -> bool {
         let is_awaited = self.running.len() >= Self::RUNNING_MAX && !self.waiting.is_empty();
 
-        let was_unconfirmed = self.running.remove(&id).flatten().is_some();
+        let unconfirmed = self.running.remove(&id).flatten();
+        let was_unconfirmed = unconfirmed.is_some();
         let is_pending = again.as_ref().is_some_and(|(_, job)| job.is_pending());
         if was_unconfirmed && !is_pending {
             self.confirmed += 1;

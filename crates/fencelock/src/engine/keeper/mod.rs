@@ -216,12 +216,12 @@ impl Keeper {
     pub(crate) fn remove(&self, cell: &LeaseCell) {
         let mut state = self.state();
         let kept = state.leases.remove(cell);
-        let last = state.clients_gone && state.leases.is_empty();
+        let may_end = state.clients_gone && state.leases.is_empty();
         let is_awaited = state.is_draining && state.leases.is_empty();
         drop(state);
 
         drop(kept);
-        if last {
+        if may_end {
             self.wake.notify_one();
         }
         if is_awaited {
@@ -307,15 +307,17 @@ impl Keeper {
             return None;
         }
 
-        let work = Work {
-            jobs: state.jobs.start(now),
-            due: state.leases.take(context.schedule(), now, chance),
-            checks_stalls: state.stall_check.take_if(|due| *due <= now).is_some(),
-        };
+        let jobs = state.jobs.start(now);
+        let due = state.leases.take(context.schedule(), now, chance);
+        let due_stall_check = state.stall_check.take_if(|at| *at <= now);
+        let work = Work { jobs, due, checks_stalls: due_stall_check.is_some() };
 
         let stall_check = state.stall_check.unwrap_or(Moment::NEVER);
         let next = state.jobs.next().min(state.leases.next()).min(stall_check);
-        let over = runner == Runner::Thread && state.stop_if_idle();
+        let over = match runner {
+            Runner::Thread => state.stop_if_idle(),
+            Runner::Task => false,
+        };
         state.next = next;
 
         let close_store = state.closes_store && !state.jobs.any_untried();

@@ -56,7 +56,9 @@ impl Batch {
             }
         }
 
-        Some(Self { leases, requests, patience: patience?, completion })
+        // There is no batch unless a lease needs a renewal.
+        let patience = patience?;
+        Some(Self { leases, requests, patience, completion })
     }
 
     pub(super) async fn run(mut self) {

@@ -62,15 +62,19 @@ impl Slab {
             self.fresh.push(index);
         }
 
-        cell.slot.store(index as usize + 1, Ordering::Release);
+        // Zero means that the lease is not registered.
+        let index_plus_one = index as usize + 1;
+        cell.slot.store(index_plus_one, Ordering::Release);
     }
 
     /// Removes a lease and returns it for the caller to drop.
     pub(super) fn remove(&mut self, cell: &LeaseCell) -> Option<Arc<LeaseCell>> {
-        let index = cell.slot.swap(0, Ordering::AcqRel).checked_sub(1)?;
+        let index_plus_one = cell.slot.swap(0, Ordering::AcqRel);
+        let index = index_plus_one.checked_sub(1)?;
         let index = self::index(index);
 
-        let kept = self.slots.get_mut(index as usize)?.cell.take();
+        let slot = self.slots.get_mut(index as usize)?;
+        let kept = slot.cell.take();
         if kept.is_some() {
             self.free.push(index);
             self.restamp(index);
@@ -79,7 +83,8 @@ impl Slab {
     }
 
     pub(super) fn find(&self, cell: &LeaseCell) -> Option<u32> {
-        cell.slot.load(Ordering::Acquire).checked_sub(1).map(index)
+        let index_plus_one = cell.slot.load(Ordering::Acquire);
+        index_plus_one.checked_sub(1).map(index)
     }
 
     /// Returns the slots filled since the last call.

@@ -16,8 +16,11 @@ pub(super) struct Work {
 impl Work {
     /// Passes each renewal batch and release to `spawn`.
     pub(super) fn start(self, context: &Arc<Context>, spawn: impl Fn(BoxFuture<'static, ()>)) {
-        if self.checks_stalls && context.stalls.check() {
-            context.keeper.schedule_stall_check(context.clock.now());
+        if self.checks_stalls {
+            let needs_another_check = context.stalls.check();
+            if needs_another_check {
+                context.keeper.schedule_stall_check(context.clock.now());
+            }
         }
 
         // Renewals go first, so that they do not queue behind releases on the connection.
