@@ -41,11 +41,13 @@ pub(crate) async fn detach(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Res
     };
 
     // This sends nothing, and stops the guard's `Drop` from releasing.
-    match cell.releasing() {
-        // The thread that ended the lease releases its token, which only an exchange replaces.
-        Ending::WasLost(reason) if !is_bound => return Err(loss_error(context, cell, reason)),
-        _ => context.keeper.remove(cell),
+    let ending = cell.releasing();
+    // The thread that ended the lease releases its token, which only an exchange replaces.
+    if !is_bound && let Ending::WasLost(reason) = ending {
+        return Err(loss_error(context, cell, reason));
     }
+
+    context.keeper.remove(cell);
     Ok(ticket)
 }
 
@@ -67,12 +69,12 @@ async fn unbind(context: &Arc<Context>, cell: &Arc<LeaseCell>, ttl: Ttl) -> Resu
     };
 
     // Best effort: without the mark, a revocation goes unheard, but the lease still expires.
-    let mut last = RenewRequest::new(cell.info.names.clone(), to, ttl);
-    last.retain = cell.info.retain;
-    last.unattended = true;
+    let mut renewal = RenewRequest::new(cell.info.names.clone(), to, ttl);
+    renewal.retain = cell.info.retain;
+    renewal.unattended = true;
     let by = context.timeouts().single(Moment::NEVER);
-    if let Err(error) = context.renew(&last, by).await.result {
-        tracing::debug!(lock = %last.names, store = %context.display, %error, "failed to mark a lease as unattended");
+    if let Err(error) = context.renew(&renewal, by).await.result {
+        tracing::debug!(lock = %renewal.names, store = %context.display, %error, "failed to mark a lease as unattended");
     }
 
     let is_kept = exchange.outstanding.take().is_some_and(Outstanding::keep);
@@ -91,9 +93,9 @@ fn loss_error(context: &Context, cell: &LeaseCell, reason: LossReason) -> Error 
 /// Renews the lease for its full TTL and marks it as unattended.
 async fn renew_once(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Result<(), Error> {
     let named = |error: Error| error.with_lock(&cell.info.names, &context.display);
-    let mut last = cell.renew_request();
-    last.unattended = true;
-    let Some(response) = context.renew_lease(cell, &last).await else {
+    let mut request = cell.renew_request();
+    request.unattended = true;
+    let Some(response) = context.renew_lease(cell, &request).await else {
         return Err(loss_error(context, cell, cell.loss()));
     };
 
@@ -108,7 +110,7 @@ async fn renew_once(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Result<(),
 
     let reason = match answer {
         Renewed::Extended { remaining, .. } => {
-            match cell.renewed(last.ttl, remaining, response.sent, context.clock.now()) {
+            match cell.renewed(request.ttl, remaining, response.sent, context.clock.now()) {
                 Renewal::Done => return Ok(()),
                 Renewal::Late | Renewal::Over => LossReason::Expired,
             }
@@ -198,8 +200,8 @@ fn exchange_request(
     request.retain = context.settings.retain;
 
     let label = context.settings.label.as_deref();
-    let none = std::collections::BTreeMap::new();
-    request.metadata = metadata::write(&context.own_metadata, label, &none)?;
+    let no_user_pairs = std::collections::BTreeMap::new();
+    request.metadata = metadata::write(&context.own_metadata, label, &no_user_pairs)?;
     Ok(request)
 }
 

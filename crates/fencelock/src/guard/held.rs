@@ -87,7 +87,8 @@ impl Held {
     /// Reports progress for [`Mutex::progress_within`](crate::Mutex::progress_within). This reads
     /// the clock and performs no I/O.
     pub fn report_progress(&self) {
-        if self.cell.report_progress() {
+        let was_stalled = self.cell.report_progress();
+        if was_stalled {
             self.context.keeper.reschedule(&self.cell);
         }
     }

@@ -72,8 +72,8 @@ impl Guard {
 
         let latest_failover = || context.failovers.as_ref().map(|failovers| failovers.latest());
         let failover = latest_failover();
-        let first = cell.timing(context.schedule()).due;
-        context.keeper.register(&cell, first)?;
+        let first_due = cell.timing(context.schedule()).due;
+        context.keeper.register(&cell, first_due)?;
         if latest_failover() != failover {
             // The keeper may have handled that failover before this lease was registered.
             context.keeper.reschedule(&cell);
@@ -442,7 +442,8 @@ impl Guard {
     /// Reports progress for [`Mutex::progress_within`](crate::Mutex::progress_within). This reads
     /// the clock and performs no I/O.
     pub fn report_progress(&self) {
-        if self.cell.report_progress() {
+        let was_stalled = self.cell.report_progress();
+        if was_stalled {
             self.context.keeper.reschedule(&self.cell);
         }
     }

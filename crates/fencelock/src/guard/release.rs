@@ -128,7 +128,8 @@ fn known_result(cell: &LeaseCell, lost: Option<LossReason>) -> Option<Released> 
         return None;
     }
 
-    match lost? {
+    let reason = lost?;
+    match reason {
         LossReason::Taken | LossReason::Foreign => Some(Released::Taken),
         LossReason::Disappeared | LossReason::ExpiredAtStore | LossReason::Released => {
             Some(Released::Expired)
@@ -166,7 +167,10 @@ pub(crate) async fn try_send(
         };
         drop(slot);
 
-        unsure |= error.outcome() == Outcome::Unknown;
+        if error.outcome() == Outcome::Unknown {
+            unsure = true;
+        }
+
         if let Some(retry_at) = failures.retry_at(context.clock.now(), end)
             && error.is_transient()
         {

@@ -59,13 +59,18 @@ impl GuardSet {
         let guards = std::mem::take(&mut self.0);
         let results = all(guards.into_iter().rev().map(Guard::try_release)).await;
 
-        let worst = results.iter().flatten().copied().fold(Released::Held, Released::or_worse);
+        let mut worst = Released::Held;
+        for &released in results.iter().flatten() {
+            worst = worst.or_worse(released);
+        }
         if matches!(worst, Released::Expired | Released::Taken) {
             return Ok(worst);
         }
 
-        let first_error = results.into_iter().find(Result::is_err);
-        first_error.unwrap_or(Ok(worst))
+        match results.into_iter().find_map(Result::err) {
+            Some(first_error) => Err(first_error),
+            None => Ok(worst),
+        }
     }
 
     /// Releases an incomplete set, leaving slow releases to the keeper, at `by` at the latest.

@@ -83,30 +83,34 @@ impl TokenLease {
         loop {
             let by = self.context.timeouts().repeatable(Moment::NEVER);
             let response = self.context.renew(&request, by).await;
-            let next = failures.retry_at(self.context.clock.now(), end).unwrap_or(end);
+            let retry_at = failures.retry_at(self.context.clock.now(), end).unwrap_or(end);
+            let has_time_to_retry = retry_at < end;
 
             match response.result.map(|reply| reply.answer) {
                 Ok(Renewed::Extended { remaining, .. }) => return Ok(remaining),
                 Ok(Renewed::NotHeld(why)) => {
                     return Err(named(Error::lost(loss_reason(&why), None)));
                 }
-                // Repeating a renewal is safe whatever its outcome.
-                Err(error) if error.is_transient() && next < end => {
+                Ok(_unconfirmed) => {
+                    if !has_time_to_retry {
+                        return Err(failed(Error::unconfirmed_renewal()));
+                    }
+                }
+                Err(error) => {
+                    if !error.is_transient() || !has_time_to_retry {
+                        let cause = self.context.last_cause(error, previous, end);
+                        return Err(failed(Error::from_store(cause)));
+                    }
                     // A store that has never replied probably has the wrong address.
                     if error.outcome() == Outcome::NotDone && !self.context.was_reached() {
                         return Err(failed(Error::from_store(error)));
                     }
                     previous = Some(error);
                 }
-                Err(error) => {
-                    let error = self.context.last_cause(error, previous, end);
-                    return Err(failed(Error::from_store(error)));
-                }
-                Ok(_) if next < end => {}
-                Ok(_) => return Err(failed(Error::unconfirmed_renewal())),
             }
 
-            self.context.clock.sleep_until(next).await;
+            // Repeating a renewal is safe whatever its outcome.
+            self.context.clock.sleep_until(retry_at).await;
             rt::yield_now().await;
         }
     }
@@ -175,7 +179,8 @@ impl TokenLease {
         self.context.check_open()?;
 
         for name in &self.names {
-            if self.is_shared(name).await.map_err(named)? {
+            let is_shared = self.is_shared(name).await.map_err(named)?;
+            if is_shared {
                 let what = "cannot adopt a shared lock; only exclusive locks can be adopted";
                 return Err(named(Error::new(ErrorKind::Unsupported, what)));
             }
@@ -192,8 +197,8 @@ impl TokenLease {
         let request = InspectRequest::new(name.clone());
         let by = self.context.timeouts().single(Moment::NEVER);
         let response = self.context.call(self.context.store.inspect(&request, by)).await;
-        let seen = response.result.map_err(Error::from_store)?.answer;
-        Ok(matches!(seen, Inspection::Held(holder) if holder.sharing.is_some()))
+        let reply = response.result.map_err(Error::from_store)?;
+        Ok(matches!(reply.answer, Inspection::Held(holder) if holder.sharing.is_some()))
     }
 
     /// Returns the token's hash, as shown by [`Client::inspect`](crate::Client::inspect).

@@ -54,7 +54,8 @@ impl Guard {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn is_owned(&self) -> Result<bool, Error> {
-        Ok(self.ttl().await?.is_some())
+        let ttl = self.ttl().await?;
+        Ok(ttl.is_some())
     }
 
     /// Sets the lease's ttl, even if that shortens it. Later automatic renewals use the new ttl.
@@ -160,7 +161,8 @@ impl TokenLease {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn is_owned(&self) -> Result<bool, Error> {
-        Ok(self.ttl().await?.is_some())
+        let ttl = self.ttl().await?;
+        Ok(ttl.is_some())
     }
 
     /// Sets the lease's ttl, even if that shortens it.
@@ -177,7 +179,8 @@ impl TokenLease {
         self.renew(ttl).await?;
 
         let context = &self.context;
-        let lease = self.renew_request(checked_ttl(context, ttl)?);
+        let ttl = checked_ttl(context, ttl)?;
+        let lease = self.renew_request(ttl);
         let error = match shorten(context, &lease, Moment::NEVER).await.map(|reply| reply.answer) {
             Ok(Shortened::NotHeld(why)) => Error::lost(loss_reason(&why), None),
             Ok(_) => return Ok(()),
