@@ -210,9 +210,9 @@ impl LeaseCell {
     /// Marks the lease as lost. Returns `true` for the one caller that must report it.
     pub(crate) fn lose(&self, reason: LossReason) -> bool {
         self.change(|tracked| {
-            let first = !tracked.lease.state().is_final();
+            let was_live = !tracked.lease.state().is_final();
             tracked.lease.handle_lost(reason);
-            first
+            was_live
         })
     }
 

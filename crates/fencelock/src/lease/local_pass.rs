@@ -138,16 +138,18 @@ impl LocalPass {
         let mut state = self.state();
 
         let turn = now.saturating_since(state.turn_began);
+        let half_ttl = ttl.as_duration() / 2;
         let has_turn_left = if self.is_contended() {
-            state.passes < MOST_PASSES && turn < LONGEST_TURN.min(ttl.as_duration() / 2)
+            state.passes < MOST_PASSES && turn < LONGEST_TURN.min(half_ttl)
         } else {
-            turn < ttl.as_duration() / 2
+            turn < half_ttl
         };
         if ended || !has_turn_left {
             return None;
         }
 
-        let next = state.tenure.fencing_token?.next()?;
+        let own = state.tenure.fencing_token?;
+        let next = own.next()?;
         let last = state.last_fence?;
         if next > last {
             return None;
@@ -167,15 +169,17 @@ impl LocalPass {
     /// Whether no fencing token is left for another holder.
     pub(crate) fn is_used_up(&self) -> bool {
         let state = self.state();
-        state.last_fence.is_none_or(|last| Some(last) <= state.tenure.fencing_token)
+        let Some(last_reserved) = state.last_fence else { return true };
+        state.tenure.fencing_token.is_some_and(|own| own >= last_reserved)
     }
 
     /// Returns how many tokens to reserve if half are used and no reservation is in progress. The
     /// caller must then call [`LocalPass::range_reserved`].
     pub(crate) fn wants_range(&self) -> Option<u32> {
         let mut state = self.state();
-        let own = state.tenure.fencing_token?.as_u64();
-        let left = state.last_fence.map_or(0, |last| last.as_u64().saturating_sub(own));
+        let own = state.tenure.fencing_token?;
+        let last_reserved = state.last_fence.unwrap_or(own);
+        let left = last_reserved.as_u64().saturating_sub(own.as_u64());
         if left > u64::from(state.range) / 2 {
             return None;
         }

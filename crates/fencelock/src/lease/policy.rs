@@ -96,7 +96,8 @@ impl HoldLimits {
 
     /// Returns `true` for the one caller that should subscribe for this lease.
     pub(crate) fn begin_to_listen(&self) -> bool {
-        !self.listens.swap(true, Ordering::Relaxed)
+        let was_listening = self.listens.swap(true, Ordering::Relaxed);
+        !was_listening
     }
 
     pub(crate) fn is_unattended(&self) -> bool {

@@ -214,7 +214,8 @@ impl LeaseCell {
             let mut renewed = tracked.lease.clone();
             renewed.handle_renewed(trusted, sent, now);
             // A reader may have seen the lease expire since `now`.
-            if !self.move_deadline(tracked.lease.deadline(), renewed.deadline()) {
+            let is_extended = self.move_deadline(tracked.lease.deadline(), renewed.deadline());
+            if !is_extended {
                 return Renewal::Late;
             }
             tracked.lease = renewed;
@@ -232,7 +233,8 @@ impl LeaseCell {
     pub(crate) fn renewal_failed(&self, error: Error, sent: Moment, now: Moment) {
         self.local.meter.get().renewal_failed();
         self.change(|tracked| {
-            if sent >= tracked.lease.last_success() && now < tracked.lease.deadline() {
+            let is_superseded = sent < tracked.lease.last_success();
+            if !is_superseded && now < tracked.lease.deadline() {
                 tracked.lease.handle_renewal_failed(now);
                 tracked.renewal_error = Some(error.with_hint("the lease was not extended"));
             }
@@ -267,7 +269,8 @@ impl LeaseCell {
 
     /// Returns the time of the latest failover if the new primary has not confirmed the lease yet.
     pub(super) fn unconfirmed_since(&self, lease: &Lease) -> Option<Moment> {
-        let failover = self.info.failovers.as_ref()?.latest();
+        let failovers = self.info.failovers.as_ref()?;
+        let failover = failovers.latest();
         if lease.last_success() < failover { Some(failover) } else { None }
     }
 }

@@ -47,7 +47,8 @@ pub(crate) fn decode(code: u8) -> LeaseState {
         SUSPECT => LeaseState::Suspect,
         RELEASED => LeaseState::Released,
         other => {
-            let reason = REASONS.get(usize::from(other - FIRST_LOST)).copied();
+            let index = usize::from(other - FIRST_LOST);
+            let reason = REASONS.get(index).copied();
             LeaseState::Lost(reason.unwrap_or(LossReason::Expired))
         }
     }
@@ -61,7 +62,12 @@ impl LeaseCell {
             if now < deadline {
                 return true;
             }
-            if deadline == Moment::START || self.move_deadline(deadline, Moment::START) {
+            if deadline == Moment::START {
+                return false;
+            }
+
+            let is_marked_expired = self.move_deadline(deadline, Moment::START);
+            if is_marked_expired {
                 return false;
             }
         }

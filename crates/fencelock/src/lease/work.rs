@@ -32,6 +32,6 @@ impl Work {
     /// Marks any work as ended. Returns `true` if a release may be waiting for that.
     pub(crate) fn end(&self) -> bool {
         let before = self.0.fetch_and(!RUNNING, Ordering::AcqRel);
-        before == RUNNING | RELEASE_DUE
+        before == (RUNNING | RELEASE_DUE)
     }
 }
