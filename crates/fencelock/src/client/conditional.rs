@@ -32,12 +32,13 @@ pub(crate) async fn if_held(
         one_shot::read(context, |by| context.store.inspect(&inspect, by)).await.map_err(named)?;
 
     let proof = match state {
-        Inspection::Held(holder) => {
-            holder.proof.filter(|proof| hash(proof.reveal()) == *expected_hash)
-        }
+        Inspection::Held(holder) => holder.proof,
         _ => None,
     };
     let Some(proof) = proof else { return Ok(Conditional::HolderChanged) };
+    if hash(proof.reveal()) != *expected_hash {
+        return Ok(Conditional::HolderChanged);
+    }
 
     let request = ConditionalRequest::new(inspect.name, proof, action);
     one_shot::write(context, |by| context.store.if_held(&request, by)).await.map_err(named)
@@ -50,7 +51,8 @@ pub(crate) async fn by_number(
     number: u64,
     action: Action,
 ) -> Result<Conditional, Error> {
-    let inspect = InspectRequest::new(checked(context, name)?);
+    let name = checked(context, name)?;
+    let inspect = InspectRequest::new(name);
     let names = Names::one(inspect.name.clone());
     let named = |error: Error| error.with_names(&names);
 

@@ -323,7 +323,8 @@ impl ClientBuilder {
 
     #[cfg(feature = "postgres-no-provider")]
     fn postgres(&self, url: &str) -> Result<Arc<dyn Store>, Error> {
-        Ok(Arc::new(self.postgres_store(url)?))
+        let store = self.postgres_store(url)?;
+        Ok(Arc::new(store))
     }
 
     #[cfg(not(feature = "redis-no-provider"))]
@@ -333,7 +334,8 @@ impl ClientBuilder {
 
     #[cfg(feature = "redis-no-provider")]
     fn redis(&self, url: &str, own: Password) -> Result<Arc<dyn Store>, Error> {
-        self.redis_store(url, own).map(|store| Arc::new(store) as Arc<dyn Store>)
+        let store = self.redis_store(url, own)?;
+        Ok(Arc::new(store))
     }
 
     /// Opens the store, which must be Redis.
@@ -362,9 +364,10 @@ impl ClientBuilder {
         };
 
         let url: fencelock_redis::RedisUrl = url.parse().map_err(Error::from_store)?;
-        let keeps_url_password = own != Password::OfBuilder && url.has_password();
+        let is_quorum_member = own != Password::OfBuilder;
+        let keeps_url_password = is_quorum_member && url.has_password();
         let mut builder = self.access.apply_to_redis(RedisStore::builder(url));
-        if own != Password::OfBuilder {
+        if is_quorum_member {
             builder = builder.quorum_member();
         }
         if let Some(password) = &self.password
@@ -380,8 +383,14 @@ impl ClientBuilder {
         };
         builder = match self.guard {
             RestartGuard::Off => builder,
-            RestartGuard::Uptime(span) => builder.restart_guard(max_ttl(span)?),
-            RestartGuard::Strict(span) => builder.strict_restart_guard(max_ttl(span)?),
+            RestartGuard::Uptime(span) => {
+                let ttl = max_ttl(span)?;
+                builder.restart_guard(ttl)
+            }
+            RestartGuard::Strict(span) => {
+                let ttl = max_ttl(span)?;
+                builder.strict_restart_guard(ttl)
+            }
         };
 
         if let Some(prefix) = &self.key_prefix {

@@ -55,7 +55,8 @@ impl ClientBuilder {
         let max_ttl = Ttl::new(max_ttl)
             .map_err(|error| Error::config(format!("invalid max_ttl {max_ttl:?}: {error}")))?;
         self.apply_url();
-        let store = Arc::new(self.only_redis()?);
+        let store = self.only_redis()?;
+        let store = Arc::new(store);
         let client = Client::assemble(Arc::clone(&store) as Arc<dyn Store>, self.settings, None);
 
         // A repeated request finds the marker of the first, and changes nothing.
@@ -68,6 +69,6 @@ impl ClientBuilder {
         let reply = client.retry_first_call(initialise).await;
 
         client.close().await;
-        Ok(reply?.answer)
+        reply.map(|reply| reply.answer)
     }
 }

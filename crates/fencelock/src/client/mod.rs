@@ -309,7 +309,8 @@ impl Client {
         N: TryInto<LockName>,
         N::Error: fmt::Display,
     {
-        Ok(!matches!(self.inspect(name).await?, Inspection::Free { .. }))
+        let inspection = self.inspect(name).await?;
+        Ok(!matches!(inspection, Inspection::Free { .. }))
     }
 
     /// Asks the holder of a lock, or all shared holders, to release it, and reports who holds it.
@@ -455,7 +456,8 @@ impl Client {
     /// Same as [`Client::close`].
     pub async fn try_close(self) -> Result<(), Vec<Error>> {
         let context = self.context();
-        if context.is_forked() || !context.close() {
+        let was_open = if context.is_forked() { false } else { context.close() };
+        if !was_open {
             return context.check_open().map_err(|closed| vec![closed]);
         }
 

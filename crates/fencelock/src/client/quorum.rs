@@ -237,16 +237,18 @@ impl QuorumBuilder {
     /// Returns `Config` for an invalid URL or setting, an empty or duplicated URL list, a quorum
     /// below a majority, or stores of different kinds.
     pub fn build(mut self) -> Result<Client, Error> {
-        let from_urls = self.urls.iter().filter_map(|url| url_limits(url).0).max();
+        let url_timeout = self.longest_url_timeout();
         let node_timeout =
-            self.node_timeout.or(from_urls).unwrap_or(QuorumStoreBuilder::NODE_TIMEOUT);
-        if let Some(limit) = from_urls
+            self.node_timeout.or(url_timeout).unwrap_or(QuorumStoreBuilder::NODE_TIMEOUT);
+
+        let settings = &mut self.each.settings;
+        if let Some(limit) = url_timeout
             && !self.each.has_request_timeout
         {
             // Leave time for a second round.
-            self.each.settings.request_timeout = self.each.settings.request_timeout.max(limit * 2);
+            settings.request_timeout = settings.request_timeout.max(limit * 2);
         }
-        self.each.settings.needs_warm_up = true;
+        settings.needs_warm_up = true;
         self.each.check()?;
 
         let mut stores: Vec<Arc<dyn Store>> = Vec::with_capacity(self.urls.len());
@@ -254,11 +256,18 @@ impl QuorumBuilder {
         for url in &self.urls {
             #[cfg(feature = "redis-no-provider")]
             {
-                self.each.access.provider = self.providers.get(stores.len()).cloned().flatten();
+                let node_index = stores.len();
+                self.each.access.provider = match self.providers.get(node_index) {
+                    Some(provider) => provider.clone(),
+                    None => None,
+                };
             }
 
             let address = Address::parse(url)?;
-            has_memory_store |= address == Address::Memory;
+            if address == Address::Memory {
+                has_memory_store = true;
+            }
+
             let store = match address {
                 Address::Redis(url) => {
                     let node = self.each.clone().restart_guard(self.guard_of(url));
@@ -269,9 +278,10 @@ impl QuorumBuilder {
             stores.push(store);
         }
 
-        let mut builder =
-            QuorumStore::builder(stores).node_timeout(node_timeout).max_ttl(self.max_ttl);
-        builder = builder.drift(self.each.settings.drift);
+        let mut builder = QuorumStore::builder(stores)
+            .node_timeout(node_timeout)
+            .max_ttl(self.max_ttl)
+            .drift(self.each.settings.drift);
         if self.verify_max_ttl {
             builder = builder.verify_max_ttl();
         }
@@ -286,6 +296,15 @@ impl QuorumBuilder {
         // Clients of the same servers share an identity, but each `memory:` store is distinct.
         let identity = if has_memory_store { None } else { Some(store.to_string()) };
         Ok(Client::assemble(Arc::new(store), self.each.settings, identity.as_deref()))
+    }
+
+    /// Returns the longest request timeout that any of the URLs sets.
+    fn longest_url_timeout(&self) -> Option<Duration> {
+        let timeouts = self.urls.iter().filter_map(|url| {
+            let (request_timeout, _discovery) = url_limits(url);
+            request_timeout
+        });
+        timeouts.max()
     }
 }
 

@@ -98,8 +98,9 @@ fn is_over(requested: &HolderView, seen: &HolderView) -> bool {
     match &seen.sharing {
         Some(_) if requested.sharing.is_some() => !seen.revoked,
         Some(sharing) => {
-            !sharing.others.iter().any(|other| is_same_lease(requested, other))
-                && !is_same_lease(requested, seen)
+            let is_among_others =
+                sharing.others.iter().any(|other| is_same_lease(requested, other));
+            !is_among_others && !is_same_lease(requested, seen)
         }
         None => !is_same_lease(requested, seen),
     }

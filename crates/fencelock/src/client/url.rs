@@ -97,8 +97,10 @@ fn connection_string_url(text: &str) -> Option<String> {
     let topology = if is_sentinel { "+sentinel" } else { "" };
     let user = if option("user=").is_some() { "USER" } else { "" };
     let service = if is_sentinel { "SERVICE/" } else { "" };
-    let database: u32 =
-        option("defaultdatabase=").and_then(|number| number.parse().ok()).unwrap_or(0);
+    let database: u32 = match option("defaultdatabase=") {
+        Some(number) => number.parse().unwrap_or(0),
+        None => 0,
+    };
     Some(format!("{scheme}{topology}://{user}:PASSWORD@{host}:{port}/{service}{database}"))
 }
 

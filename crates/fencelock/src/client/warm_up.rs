@@ -160,7 +160,10 @@ where
         // A later attempt can fail quickly because it shares a connection that has now timed out.
         let now = context.clock.now();
         let took = now.saturating_since(sent.max(context.last_pending()));
-        has_timed_out |= took >= shortest_timeout(context, cause);
+        if took >= shortest_timeout(context, cause) {
+            has_timed_out = true;
+        }
+
         let is_silent = has_timed_out && !was_reached && !cause.is_partial();
         // A pending lookup may concern a cluster's node, after a seed has replied.
         let needs_time = is_silent || cause.is_pending();
