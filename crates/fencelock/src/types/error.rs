@@ -184,7 +184,7 @@ impl Error {
 
     /// Reports that the stored limit differs from the requested one.
     pub(crate) fn limit_differs(requested: &Mode, kept: u32) -> Self {
-        let (of, hint) = match requested {
+        let (unit, hint) = match requested {
             Mode::Permits { .. } => {
                 ("permits", "use the same limit in all clients, or change it with `set_limit`")
             }
@@ -195,7 +195,7 @@ impl Error {
         };
 
         let own = requested.limit().unwrap_or_default();
-        let mut what = format!("configured with {own} {of}, but the stored limit is {kept}");
+        let mut what = format!("configured with {own} {unit}, but the stored limit is {kept}");
         if requested.weight() > kept {
             what += &format!(", so {} cannot be granted", requested.weight());
         }

@@ -130,8 +130,8 @@ impl HolderView {
 
     /// Describes why a waiter is blocked.
     pub(crate) fn situation(&self) -> String {
-        let none = SharingView::default();
-        let SharingView { used, limit, .. } = self.sharing.as_deref().unwrap_or(&none);
+        let unshared = SharingView::default();
+        let SharingView { used, limit, .. } = self.sharing.as_deref().unwrap_or(&unshared);
         let limit = limit.unwrap_or_default();
 
         match self.kind {

@@ -103,7 +103,10 @@ pub(crate) fn raw(metadata: &Metadata) -> Vec<u8> {
 
 fn find<'m>(metadata: &'m Metadata, key: &str) -> Option<&'m [u8]> {
     let mut lines = metadata.as_bytes().split(|&byte| byte == b'\n');
-    lines.find_map(|line| line.strip_prefix(key.as_bytes())?.strip_prefix(b"="))
+    lines.find_map(|line| {
+        let after_key = line.strip_prefix(key.as_bytes())?;
+        after_key.strip_prefix(b"=")
+    })
 }
 
 fn digest(chosen: &ChosenToken) -> String {
@@ -120,15 +123,19 @@ fn line(text: &mut String, key: &str, value: impl AsRef<[u8]>) {
 }
 
 fn encode(text: &mut String, part: &[u8]) {
+    const HEX_DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+
     for &byte in part {
-        match byte {
-            b'%' | b'=' | 0..=31 | 127.. => {
-                text.push('%');
-                for digit in [byte >> 4, byte & 15] {
-                    text.push(char::from(b"0123456789ABCDEF"[usize::from(digit)]));
-                }
-            }
-            _ => text.push(char::from(byte)),
+        let is_printable = matches!(byte, b' '..=b'~');
+        let is_syntax = matches!(byte, b'%' | b'=');
+        if is_printable && !is_syntax {
+            text.push(char::from(byte));
+        } else {
+            let high = HEX_DIGITS[usize::from(byte / 16)];
+            let low = HEX_DIGITS[usize::from(byte % 16)];
+            text.push('%');
+            text.push(char::from(high));
+            text.push(char::from(low));
         }
     }
 }
@@ -167,7 +174,7 @@ fn decode_bytes(part: &[u8]) -> Vec<u8> {
             && let Some(high) = digit(*high)
             && let Some(low) = digit(*low)
         {
-            bytes.push(high << 4 | low);
+            bytes.push(high * 16 + low);
             rest = after_escape;
         } else {
             bytes.push(first);

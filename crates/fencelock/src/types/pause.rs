@@ -17,7 +17,8 @@ impl Failures {
     /// of the count, so the end of a short outage is noticed quickly and a long one costs little.
     fn next_pause(&mut self) -> Duration {
         self.0 = self.0.saturating_add(1);
-        let pause = FIRST.saturating_mul(self.0.saturating_pow(2)).min(LONGEST);
+        let failures_squared = self.0.saturating_pow(2);
+        let pause = FIRST.saturating_mul(failures_squared).min(LONGEST);
         pause / 2 + rt::jitter(pause / 2)
     }
 

@@ -96,7 +96,8 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn parse_name(hex: &str) -> Option<LockName> {
-    LockName::new(unhex(hex)?).ok()
+    let bytes = unhex(hex)?;
+    LockName::new(bytes).ok()
 }
 
 fn parse_value(hex: &str) -> Option<Arc<Proof>> {
@@ -111,7 +112,14 @@ fn unhex(text: &str) -> Option<Vec<u8>> {
     if !text.is_ascii() || !text.len().is_multiple_of(2) {
         return None;
     }
-    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).ok()).collect()
+
+    let mut bytes = Vec::new();
+    for at in (0..text.len()).step_by(2) {
+        let digits = &text[at..at + 2];
+        let byte = u8::from_str_radix(digits, 16).ok()?;
+        bytes.push(byte);
+    }
+    Some(bytes)
 }
 
 impl FromStr for Ticket {
@@ -125,27 +133,40 @@ impl FromStr for Ticket {
 
 fn parse(text: &str) -> Option<Ticket> {
     let mut fields = text.split(':');
-    let version = fields.next()?.strip_prefix(PREFIX)?;
-    let names: Option<Vec<LockName>> = fields.next()?.split(',').map(parse_name).collect();
-    let names = Names::new(names?).ok()?;
-
-    let token = fields.next()?.parse().ok()?;
-    let ttl_millis = fields.next()?.parse().ok()?;
-    let ttl = Ttl::from_millis(ttl_millis).ok()?;
-    let fencing_token = match fields.next()?.parse().ok()? {
-        0 => None,
-        number => Some(FencingToken::new(number).ok()?),
-    };
-
-    let value = match version {
-        "1" => None,
-        "2" => Some(parse_value(fields.next()?)?),
-        _ => return None,
-    };
-
+    let header = fields.next()?;
+    let names = fields.next()?;
+    let token = fields.next()?;
+    let ttl_millis = fields.next()?;
+    let fence_number = fields.next()?;
+    let value_hex = fields.next();
     if fields.next().is_some() {
         return None;
     }
+
+    let names: Vec<LockName> = names.split(',').map(parse_name).collect::<Option<_>>()?;
+    let names = Names::new(names).ok()?;
+    let token = token.parse().ok()?;
+    let ttl_millis = ttl_millis.parse().ok()?;
+    let ttl = Ttl::from_millis(ttl_millis).ok()?;
+
+    let fence_number = fence_number.parse().ok()?;
+    let fencing_token = match fence_number {
+        0 => None,
+        number => {
+            let fencing_token = FencingToken::new(number).ok()?;
+            Some(fencing_token)
+        }
+    };
+
+    let version = header.strip_prefix(PREFIX)?;
+    let value = match (version, value_hex) {
+        ("1", None) => None,
+        ("2", Some(hex)) => {
+            let value = parse_value(hex)?;
+            Some(value)
+        }
+        _ => return None,
+    };
     Some(Ticket { names, token, ttl, fencing_token, value })
 }
 

@@ -65,9 +65,11 @@ impl Serialize for Ticket {
 impl<'de> Deserialize<'de> for Ticket {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
-            read(Map::deserialize(deserializer)?).map_err(de::Error::custom)
+            let map = Map::deserialize(deserializer)?;
+            read(map).map_err(de::Error::custom)
         } else {
-            String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+            let text = String::deserialize(deserializer)?;
+            text.parse().map_err(de::Error::custom)
         }
     }
 }
@@ -86,21 +88,29 @@ fn version<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> 
 fn read(map: Map) -> Result<Ticket, String> {
     let mut names = Vec::new();
     for text in map.names {
-        names.push(LockName::new(text).map_err(|error| format!("invalid name: {error}"))?);
+        let name = LockName::new(text).map_err(|error| format!("invalid name: {error}"))?;
+        names.push(name);
     }
     for text in &map.names_hex {
-        names.push(parse_name(text).ok_or("invalid name in `names_hex`")?);
+        let name = parse_name(text).ok_or("invalid name in `names_hex`")?;
+        names.push(name);
     }
     let names = Names::new(names).map_err(|error| format!("invalid names: {error}"))?;
 
     let token = map.token.parse().map_err(|_| "`token` is not 32 hexadecimal digits")?;
     let ttl = Ttl::from_millis(map.ttl_ms).map_err(|error| format!("`ttl_ms`: {error}"))?;
-    let fencing_token = map.fencing_token.map(FencingToken::new).transpose();
-    let fencing_token = fencing_token.map_err(|error| format!("`fencing_token`: {error}"))?;
+    let fencing_token = match map.fencing_token.map(FencingToken::new) {
+        None => None,
+        Some(Ok(fencing_token)) => Some(fencing_token),
+        Some(Err(error)) => return Err(format!("`fencing_token`: {error}")),
+    };
 
     let value = match (map.version, map.value_hex) {
         (1, None) => None,
-        (2, Some(text)) => Some(parse_value(&text).ok_or("`value_hex` is not hexadecimal")?),
+        (2, Some(text)) => {
+            let value = parse_value(&text).ok_or("`value_hex` is not hexadecimal")?;
+            Some(value)
+        }
         _ => return Err("`value_hex` is required in version 2 and invalid in version 1".into()),
     };
     Ok(Ticket { names, token, ttl, fencing_token, value })
