@@ -71,7 +71,8 @@ impl Client {
         context.check_open()?;
         Ttl::new(options.ttl).map_err(|error| Error::config(error.to_string()))?;
 
-        let mut request = DiagnoseRequest::new(scratch_name(self, options.prefix)?);
+        let scratch = scratch_name(self, options.prefix)?;
+        let mut request = DiagnoseRequest::new(scratch);
         request.retain = context.settings.retain;
         let by = context.clock.now().saturating_add(DIAGNOSE_TIMEOUT);
         let mut diagnosis = context.store.diagnose(&request, by).await;
@@ -113,7 +114,8 @@ fn scratch_name(client: &Client, mut name: Vec<u8>) -> Result<LockName, Error> {
     let leaves_key = capabilities.dialect != "native" && has_counter;
     if !leaves_key {
         name.push(b'-');
-        name.extend(&rt::fresh_token().to_hex()[..8]);
+        let random_digits = rt::fresh_token().to_hex();
+        name.extend(&random_digits[..8]);
     }
 
     LockName::new(name).map_err(|error| Error::config(format!("invalid scratch name: {error}")))

@@ -44,7 +44,8 @@ async fn round_trip(client: &Client, name: &LockName, ttl: Duration) -> Check {
     samples.sort_unstable();
     let median = samples[samples.len() / 2];
     let detail = format!("{median:.1?} with a TTL of {ttl:?}");
-    let fix = format!("use --ttl {}s or more, or a closer store", (median * 20).as_secs() + 1);
+    let advised_seconds = (median * 20).as_secs() + 1;
+    let fix = format!("use --ttl {advised_seconds}s or more, or a closer store");
 
     if median > ttl / 3 {
         Check::fail(NAME, detail + ", which exceeds the renewal interval", fix)
