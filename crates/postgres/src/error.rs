@@ -203,5 +203,8 @@ pub(crate) fn depends_on_tls(error: &tokio_postgres::Error) -> bool {
 }
 
 fn tls_error(error: &tokio_postgres::Error) -> Option<&rustls::Error> {
-    error.source()?.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref()
+    let source = error.source()?;
+    let io_error = source.downcast_ref::<io::Error>()?;
+    let inner = io_error.get_ref()?;
+    inner.downcast_ref()
 }

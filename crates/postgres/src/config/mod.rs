@@ -121,33 +121,42 @@ impl Config {
             if seconds.is_some() { hosts.len() } else { hosts.len().saturating_sub(1) };
         let discovery = connect_timeout.saturating_mul(slow_hosts.try_into().unwrap_or(u32::MAX));
 
+        let notify_hosts = notify_hosts(&given, &hosts)?;
+        let passfile = match text("passfile") {
+            Some(path) => Some(PathBuf::from(path)),
+            None => home.map(|home| home.join(".pgpass")),
+        };
+        let channel_binding = given.choice("channel_binding", &bindings)?;
+        let tls = Tls::new(&given, home)?;
+        let request_timeout = given.duration("request_timeout")?;
+        let tcp = Tcp::new(&given)?;
+
         Ok(Self {
-            notify_hosts: notify_hosts(&given, &hosts)?,
+            notify_hosts,
             hosts,
             database: text("dbname").unwrap_or_else(|| user.clone()),
             user,
             password: text("password").map(Password::new),
             provider: None,
-            passfile: text("passfile").map(PathBuf::from).or_else(|| Some(home?.join(".pgpass"))),
-            channel_binding: given
-                .choice("channel_binding", &bindings)?
-                .unwrap_or(ChannelBinding::Prefer),
-            tls: Tls::new(&given, home)?,
+            passfile,
+            channel_binding: channel_binding.unwrap_or(ChannelBinding::Prefer),
+            tls,
             application_name: text("application_name")
                 .or_else(|| text("fallback_application_name"))
                 .unwrap_or_else(|| "fencelock".into()),
             options: text("options"),
             connect_timeout,
             discovery: discovery.min(DISCOVERY_MAX),
-            request_timeout: given.duration("request_timeout")?,
-            tcp: Tcp::new(&given)?,
+            request_timeout,
+            tcp,
             schema: text("schema"),
         })
     }
 
     /// Returns the settings of the connection for notifications, if it has its own address.
     pub(crate) fn for_notifications(&self) -> Option<Self> {
-        Some(Self { hosts: self.notify_hosts.clone()?, ..self.clone() })
+        let hosts = self.notify_hosts.clone()?;
+        Some(Self { hosts, ..self.clone() })
     }
 
     /// Returns the unquoted name of the table's schema, or `None` for `public`.
@@ -195,17 +204,20 @@ impl fmt::Display for Host {
 
 impl Tcp {
     fn new(given: &Parameters) -> Result<Self, StoreError> {
-        let positive = |name: &str| Ok(given.number::<u16>(name)?.filter(|number| *number > 0));
-        let seconds = |name: &str| -> Result<_, StoreError> {
-            Ok(positive(name)?.map(|seconds| Duration::from_secs(seconds.into())))
-        };
+        let keepalives = given.number::<i32>("keepalives")?;
+        let idle = given.number::<u16>("keepalives_idle")?;
+        let interval = given.number::<u16>("keepalives_interval")?;
+        let count = given.number::<u16>("keepalives_count")?;
+        let user_timeout_ms = given.number("tcp_user_timeout")?;
 
+        let is_positive = |number: &u16| *number > 0;
+        let seconds = |number: u16| Duration::from_secs(number.into());
         Ok(Self {
-            keepalives: given.number::<i32>("keepalives")? != Some(0),
-            idle: seconds("keepalives_idle")?,
-            interval: seconds("keepalives_interval")?,
-            count: positive("keepalives_count")?.map(u32::from),
-            user_timeout_ms: given.number("tcp_user_timeout")?,
+            keepalives: keepalives != Some(0),
+            idle: idle.filter(is_positive).map(seconds),
+            interval: interval.filter(is_positive).map(seconds),
+            count: count.filter(is_positive).map(u32::from),
+            user_timeout_ms,
         })
     }
 }
@@ -271,7 +283,7 @@ fn parse_host(
 
 /// Returns `hosts` with the names in `notify_host` and the port in `notify_port`, if either is set.
 fn notify_hosts(given: &Parameters, hosts: &[Host]) -> Result<Option<Vec<Host>>, StoreError> {
-    let port = given.number::<NonZeroU16>("notify_port")?.map(NonZeroU16::get);
+    let port = given.number::<NonZeroU16>("notify_port")?;
     let named = |name: &&str| Host { name: (*name).to_owned(), address: None, port: hosts[0].port };
     let mut hosts = match &*given.list("notify_host") {
         [] if port.is_none() => return Ok(None),
@@ -282,7 +294,7 @@ fn notify_hosts(given: &Parameters, hosts: &[Host]) -> Result<Option<Vec<Host>>,
 
     if let Some(port) = port {
         for host in &mut hosts {
-            host.port = port;
+            host.port = port.get();
         }
     }
     Ok(Some(hosts))

@@ -148,7 +148,8 @@ pub(super) fn similar(name: &str) -> Option<&'static str> {
             let distances =
                 TABLE.iter().map(|(known, ..)| (strsim::osa_distance(name, known), *known));
             let (distance, closest) = distances.min()?;
-            if distance <= closest.len() / 4 { Some(closest) } else { None }
+            let max_typos = closest.len() / 4;
+            if distance <= max_typos { Some(closest) } else { None }
         }
     }
 }
@@ -214,8 +215,11 @@ impl Parameters {
     }
 
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, StoreError> {
-        let number = self.text(name).map(|value| value.trim().parse()).transpose();
-        number.map_err(|_| self.error(name, "must be a whole number in the valid range"))
+        let Some(text) = self.text(name) else { return Ok(None) };
+        match text.trim().parse() {
+            Ok(number) => Ok(Some(number)),
+            Err(_) => Err(self.error(name, "must be a whole number in the valid range")),
+        }
     }
 
     /// Parses `250ms` or `2.5s`, as in a Redis URL. A bare number counts seconds.

@@ -60,7 +60,7 @@ impl Tls {
     pub(super) fn new(given: &Parameters, home: Option<&Path>) -> Result<Self, StoreError> {
         let file = |name: &str, default: &str| match given.text(name) {
             Some(path) => Some(Pem::File(path.into())),
-            None => Some(Pem::Default(home?.join(".postgresql").join(default))),
+            None => home.map(|home| Pem::Default(home.join(".postgresql").join(default))),
         };
         let modes = [
             ("disable", Mode::Disable),
@@ -70,23 +70,31 @@ impl Tls {
             ("verify-ca", Mode::VerifyCa),
             ("verify-full", Mode::VerifyFull),
         ];
-        let old = Version::Tls12;
-        let new = Version::Tls13;
-        let versions = [("TLSv1", old), ("TLSv1.1", old), ("TLSv1.2", old), ("TLSv1.3", new)];
-        let negotiations = [("postgres", false), ("direct", true)];
+        let min_versions = [
+            ("TLSv1", Version::Tls12),
+            ("TLSv1.1", Version::Tls12),
+            ("TLSv1.2", Version::Tls12),
+            ("TLSv1.3", Version::Tls13),
+        ];
+        let max_versions = [("TLSv1.2", Version::Tls12), ("TLSv1.3", Version::Tls13)];
 
+        let mode = given.choice("sslmode", &modes)?;
+        let min_version = given.choice("ssl_min_protocol_version", &min_versions)?;
+        let max_version = given.choice("ssl_max_protocol_version", &max_versions)?;
+        let sends_name = given.choice("sslsni", &[("0", false), ("1", true)])?;
+        let is_direct = given.choice("sslnegotiation", &[("postgres", false), ("direct", true)])?;
+
+        let min_version = min_version.unwrap_or(Version::Tls12);
+        let max_version = max_version.unwrap_or(Version::Tls13);
         let mut tls = Self {
-            mode: given.choice("sslmode", &modes)?,
+            mode,
             roots: Roots::Given(file("sslrootcert", "root.crt")),
             revocations: file("sslcrl", "root.crl"),
             certificate: file("sslcert", "postgresql.crt"),
             key: file("sslkey", "postgresql.key"),
-            versions: [
-                given.choice("ssl_min_protocol_version", &versions)?.unwrap_or(old),
-                given.choice("ssl_max_protocol_version", &versions[2..])?.unwrap_or(new),
-            ],
-            sends_name: given.choice("sslsni", &[("0", false), ("1", true)])?.unwrap_or(true),
-            is_direct: given.choice("sslnegotiation", &negotiations)?.unwrap_or(false),
+            versions: [min_version, max_version],
+            sends_name: sends_name.unwrap_or(true),
+            is_direct: is_direct.unwrap_or(false),
         };
 
         if given.text("sslrootcert") == Some("system") {
@@ -101,7 +109,7 @@ impl Tls {
         if tls.is_direct && tls.mode() < Mode::Require {
             return Err(given.error("sslnegotiation", "needs sslmode=require or stronger"));
         }
-        if !tls.versions.is_sorted() {
+        if min_version > max_version {
             return Err(given.error("ssl_min_protocol_version", "is above the maximum version"));
         }
 

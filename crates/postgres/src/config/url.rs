@@ -38,8 +38,13 @@ pub(super) fn parse(url: &str) -> Result<Parameters, StoreError> {
     }
 
     let (authority, database) = location.split_once('/').unwrap_or((location, ""));
-    let (hosts, ports): (Vec<_>, Vec<_>) =
-        authority.split(',').map(host_and_port).collect::<Result<_, _>>()?;
+    let mut hosts = Vec::new();
+    let mut ports = Vec::new();
+    for entry in authority.split(',') {
+        let (host, port) = host_and_port(entry)?;
+        hosts.push(host);
+        ports.push(port);
+    }
 
     let mut found = Parameters::default();
     for (name, value) in [
@@ -50,7 +55,8 @@ pub(super) fn parse(url: &str) -> Result<Parameters, StoreError> {
         ("dbname", database),
     ] {
         if !value.is_empty() {
-            let value = without_password(name, decode(value)?)?;
+            let decoded = decode(value)?;
+            let value = without_password(name, decoded)?;
             found.set(name, value);
         }
     }
@@ -106,7 +112,8 @@ fn add_query(found: &mut Parameters, query: &str) -> Result<(), StoreError> {
                     return Err(unknown(name, may_be_secret || query.contains('@')));
                 };
                 may_be_secret |= known.ends_with("password");
-                found.set(known, without_password(known, decoded)?);
+                let checked = without_password(known, decoded)?;
+                found.set(known, checked);
 
                 // Released versions accept this, so refusing it would stop their users.
                 if value.contains("?schema=") && !may_be_secret {

@@ -294,7 +294,10 @@ impl Login<'_> {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
         });
-        let column = |index: usize| row?.try_get(index).ok()?;
+        let column = |index: usize| match row {
+            Some(row) => row.try_get(index).unwrap_or(None),
+            None => None,
+        };
         let in_recovery = column(0);
         let read_only = column(1);
         if in_recovery == Some("f") && read_only == Some("off") {

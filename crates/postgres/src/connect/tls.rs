@@ -44,12 +44,11 @@ pub(super) fn settings(tls: &Tls) -> Result<ClientConfig, String> {
         .filter(|supported| allowed.contains(&supported.version))
         .collect();
 
-    let verifier = Arc::new(Verifier::new(tls, &provider)?);
+    let verifier = Verifier::new(tls, &provider)?;
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions)
-        .map_err(|error| error.to_string())?
-        .dangerous()
-        .with_custom_certificate_verifier(verifier);
+        .map_err(|error| error.to_string())?;
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
 
     let mut settings = match load(tls.certificate.as_ref(), "certificate")? {
         None => builder.with_no_client_auth(),
@@ -159,9 +158,9 @@ impl Verifier {
 
         let mut store = RootCertStore::empty();
         store.add_parsable_certificates(roots.iter().cloned());
-        let revocations = load(tls.revocations.as_ref(), "revocation list")?.unwrap_or_default();
+        let revocations = load(tls.revocations.as_ref(), "revocation list")?;
         let chain = WebPkiServerVerifier::builder_with_provider(store.into(), Arc::clone(provider))
-            .with_crls(revocations)
+            .with_crls(revocations.unwrap_or_default())
             .enforce_revocation_expiration()
             .build()
             .map_err(|error| format!("cannot use sslrootcert or sslcrl: {error}"))?;
@@ -199,7 +198,8 @@ impl ServerCertVerifier for Verifier {
         if self.mode == Mode::VerifyFull {
             let is_named = !self.roots.is_empty() && has_common_name(certificate, &name.to_str());
             if !is_named {
-                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+                let parsed = ParsedCertificate::try_from(certificate)?;
+                verify_server_name(&parsed, name)?;
             }
         }
         Ok(ServerCertVerified::assertion())

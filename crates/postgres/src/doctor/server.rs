@@ -34,7 +34,7 @@ const OTHER_PRODUCTS: [&str; 9] = [
 pub(super) async fn other_product(session: &Session) -> Result<Option<Check>, Failure> {
     let reply = session.client().simple_query("SELECT pg_catalog.version()").await?;
     let version = reply.iter().find_map(|message| match message {
-        SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
+        SimpleQueryMessage::Row(row) => row.try_get(0).unwrap_or(None),
         _ => None,
     });
     let version = version.unwrap_or_default();
@@ -93,13 +93,15 @@ impl Facts {
         let before = rt::wall_now();
         let row = query_one(session, QUERY).await?;
 
-        Ok(Self {
-            version: row.try_get("version")?,
-            fsync: row.try_get("fsync")?,
-            full_page_writes: row.try_get("full_page_writes")?,
-            times: [before, rows::store_time(row.try_get("clock")?), rt::wall_now()],
-            oldest_seconds: row.try_get("oldest_seconds")?,
-        })
+        let version = row.try_get("version")?;
+        let fsync = row.try_get("fsync")?;
+        let full_page_writes = row.try_get("full_page_writes")?;
+        let clock = row.try_get("clock")?;
+        let after = rt::wall_now();
+        let oldest_seconds = row.try_get("oldest_seconds")?;
+
+        let times = [before, rows::store_time(clock), after];
+        Ok(Self { version, fsync, full_page_writes, times, oldest_seconds })
     }
 
     pub(super) fn durability(&self) -> Check {

@@ -88,8 +88,13 @@ async fn access(session: &Session) -> Result<Check, Failure> {
     let mut clients = Vec::new();
     let mut others = Vec::new();
     for row in query(session, GRANTEES).await? {
-        let roles = if row.try_get("is_client")? { &mut clients } else { &mut others };
-        roles.push(row.try_get::<_, String>("role")?);
+        let is_client = row.try_get("is_client")?;
+        let role: String = row.try_get("role")?;
+        if is_client {
+            clients.push(role);
+        } else {
+            others.push(role);
+        }
     }
     let clients = clients.join(", ");
     let others = others.join(", ");

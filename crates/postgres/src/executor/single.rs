@@ -89,7 +89,8 @@ pub(super) async fn run(
 
     commit::check_durable(session, &changes)?;
     note_server(session, &row, sent, received)?;
-    let versions = HashMap::from([(name.as_bytes(), row.try_get("version")?)]);
+    let version = row.try_get("version")?;
+    let versions = HashMap::from([(name.as_bytes(), version)]);
     session.known.update(&rows, &changes, &versions);
 
     let executed = session.rows(&row)?;
@@ -140,7 +141,8 @@ async fn write(session: &Session, changes: &Changes, range: [StoreTime; 2]) -> A
         let result = session.query(&session.settings.sql.write_one, &parameters).await;
         is_unwritten = had_no_effect(&result);
 
-        let Some(row) = result?.pop() else { return Ok(None) };
+        let mut written = result?;
+        let Some(row) = written.pop() else { return Ok(None) };
         let backend = Backend { pid: row.try_get("pid")?, started: row.try_get("started")? };
         session.committing.set(Some(backend));
         Ok(Some((row, rt::monotonic_now())))

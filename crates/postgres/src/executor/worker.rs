@@ -99,8 +99,8 @@ impl Worker {
 
         let mut batch = Vec::new();
         let mut query = None;
-        let mut names = 0;
-        while names < BATCH_NAMES && query.is_none() {
+        let mut name_count = 0;
+        while name_count < BATCH_NAMES && query.is_none() {
             let Some(Job { work, responder }) = earlier.next().or_else(|| self.inbox.pop()) else {
                 break;
             };
@@ -117,7 +117,7 @@ impl Worker {
                     self.postponed.push(Job { work, responder });
                 }
                 Work::Operation(work) => {
-                    names += work.names.len().max(1);
+                    name_count += work.names.len().max(1);
                     batch.push(Job { work, responder });
                 }
                 Work::Query(work) => query = Some(Job { work, responder }),
@@ -396,7 +396,8 @@ impl Worker {
             if repeats && job.responder.status.is_claimed() {
                 job.responder.status.repeat();
             }
-            if repeats || (may_be_stale && !job.responder.status.is_claimed()) {
+            let should_retry = repeats || (may_be_stale && !job.responder.status.is_claimed());
+            if should_retry {
                 self.postponed.push(job);
             } else {
                 failed.push(job);

@@ -243,7 +243,11 @@ async fn receives_notifications(
         Box::pin(async { backend_pid(session.client()).await.map(Reply::new) })
     });
     let other: i32 = on_worker(inbox, WORKER_TIMEOUT, read_pid).await?;
-    if own == other || own != backend_pid(&connection.client).await? {
+    if own == other {
+        return Ok(false);
+    }
+    let own_again = backend_pid(&connection.client).await?;
+    if own_again != own {
         return Ok(false);
     }
 

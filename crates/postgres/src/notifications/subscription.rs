@@ -31,7 +31,8 @@ pub(crate) async fn open(
     let cancel = Cancel(Arc::clone(&route));
     let (done, result) = oneshot::channel();
     commands.send(Command::Subscribe { listener, payloads, done }).map_err(|_| inbox::closed())?;
-    result.await.map_err(|_| inbox::closed())??;
+    let Ok(subscribed) = result.await else { return Err(inbox::closed()) };
+    subscribed?;
 
     if !rt::try_spawn(Delivery(route).run(received)) {
         return Err(StoreError::unsupported("wakeups need a Tokio runtime"));

@@ -56,15 +56,16 @@ impl Session {
     async fn read_catalog(&mut self, row: Row) -> Result<Catalog, Failure> {
         let relation: Option<u32> = row.try_get("relation")?;
         let key: Option<&str> = row.try_get("key")?;
-        let layout = key.and_then(|key| key.strip_prefix(KEY_PREFIX)?.parse::<u32>().ok());
+        let suffix = key.and_then(|key| key.strip_prefix(KEY_PREFIX));
+        let layout = suffix.and_then(|digits| digits.parse::<u32>().ok());
 
         if let Some(relation) = relation
             && layout != Some(LAYOUT)
         {
             let parameters = [(&relation as _, Type::OID), (&COLUMNS as _, Type::TEXT)];
             let compared = self.client().query_typed_one(HAS_COLUMNS, &parameters).await?;
-            let has_columns = compared.try_get::<_, Option<bool>>(0)? == Some(true);
-            let renamed_key = if has_columns { key } else { None };
+            let has_columns: Option<bool> = compared.try_get(0)?;
+            let renamed_key = if has_columns == Some(true) { key } else { None };
             return Err(wrong_layout(&self.settings.sql, layout, renamed_key).into());
         }
 

@@ -25,13 +25,13 @@ pub(crate) async fn page(
     let after_cursor = request.cursor.map(|cursor| [cursor.as_bytes(), &[0]].concat());
     let highest = [&request.prefix[..], &[u8::MAX; LockName::MAX_BYTES]].concat();
     let lowest = after_cursor.unwrap_or_default().max(request.prefix);
-    let count = i64::try_from(limit).unwrap_or(1);
+    let sql_limit = i64::try_from(limit).unwrap_or(1);
     let now = session.settings.manual_time();
 
     let parameters = [
         (&lowest as _, Type::BYTEA),
         (&highest as _, Type::BYTEA),
-        (&count as _, Type::INT8),
+        (&sql_limit as _, Type::INT8),
         (&now as _, Type::TIMESTAMPTZ),
     ];
     let query = session.client().query_typed(&session.settings.sql.list, &parameters);
@@ -48,8 +48,12 @@ pub(crate) async fn page(
         }
     }
 
-    let has_more = results.len() == limit
-        || last.try_get::<_, Option<i64>>("position")? == Some(SCANNED_PER_PAGE);
+    let has_more = if results.len() == limit {
+        true
+    } else {
+        let scanned: Option<i64> = last.try_get("position")?;
+        scanned == Some(SCANNED_PER_PAGE)
+    };
     let last_name: Option<&[u8]> = last.try_get("name")?;
     let next = if has_more { last_name.map(Cursor::new) } else { None };
     Ok(session.reply(Page::new(locks, next), &rows))

@@ -124,8 +124,9 @@ pub(crate) async fn send(
 }
 
 fn encode(wakeup: &Wakeup) -> Option<String> {
+    let bytes = message::encode(wakeup)?;
     let mut text = String::new();
-    for byte in message::encode(wakeup)?.iter() {
+    for byte in bytes {
         write!(text, "{byte:02x}").ok()?;
     }
     Some(text)
@@ -140,7 +141,8 @@ fn decode_one(text: &str) -> Option<Wakeup> {
     let mut bytes = Vec::new();
     for start in (0..text.len()).step_by(2) {
         let digits = text.get(start..start + 2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        let byte = u8::from_str_radix(digits, 16).ok()?;
+        bytes.push(byte);
     }
     message::decode(&bytes)
 }

@@ -118,7 +118,10 @@ impl Session {
             Some(statement) => prepared(statement).await,
             None if self.should_prepare() => {
                 let (result, preparation) = join(unprepared, self.prepare(sql, parameters)).await;
-                result.and_then(|value| preparation.map(|()| value))
+                match (result, preparation) {
+                    (Ok(value), Ok(())) => Ok(value),
+                    (Err(error), _) | (_, Err(error)) => Err(error),
+                }
             }
             None => unprepared.await,
         };

@@ -99,7 +99,7 @@ impl PostgresStore {
         let replay = |busy| Ok(Reply::new(Acquired::Busy(busy)).once(true));
 
         let admission = inbox.backoff().admit(token, by.saturating_since(clock.now()));
-        let last = match admission {
+        let fallback = match admission {
             Admission::Send => None,
             Admission::LastChance(busy) => Some(busy),
             Admission::Replay(busy) => return replay(busy),
@@ -117,7 +117,7 @@ impl PostgresStore {
                 Ok(reply)
             }
             Err(error) => {
-                if let Some(busy) = last
+                if let Some(busy) = fallback
                     && error.outcome() == Outcome::NotDone
                     && clock.now() >= by
                 {

@@ -84,7 +84,11 @@ impl<T: Field> Field for Option<T> {
 
     fn read(input: &mut &[u8]) -> Option<Self> {
         let is_present = bool::read(input)?;
-        if is_present { T::read(input).map(Some) } else { Some(None) }
+        if !is_present {
+            return Some(None);
+        }
+        let value = T::read(input)?;
+        Some(Some(value))
     }
 }
 
@@ -116,8 +120,10 @@ macro_rules! byte_strings {
             }
 
             fn read(input: &mut &[u8]) -> Option<Self> {
-                let length = usize::try_from(u32::read(input)?).ok()?;
-                Self::new(input.split_off(..length)?).ok()
+                let length = u32::read(input)?;
+                let length = usize::try_from(length).ok()?;
+                let bytes = input.split_off(..length)?;
+                Self::new(bytes).ok()
             }
         }
     )*};

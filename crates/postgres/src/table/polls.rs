@@ -64,7 +64,8 @@ impl Polls {
 
         // The claim follows the round trip, so it differs a little in each request.
         let claim = new.claim.as_duration();
-        if old.claim.as_duration() < claim - claim / 4 {
+        let tolerance = claim / 4;
+        if old.claim.as_duration() < claim - tolerance {
             return false;
         }
 
