@@ -388,7 +388,8 @@ impl Owned {
     fn new() -> io::Result<Self> {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder.enable_all().on_thread_stop(fork::delay_until_thread_ends);
-        Ok(Self(Some(builder.build()?)))
+        let runtime = builder.build()?;
+        Ok(Self(Some(runtime)))
     }
 }
 

@@ -237,7 +237,10 @@ pub trait Store: Send + Sync + fmt::Debug + fmt::Display + 'static {
         request: &'a InspectRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Details>> {
-        Box::pin(async move { Ok(self.inspect(request, by).await?.map(Details::from)) })
+        Box::pin(async move {
+            let reply = self.inspect(request, by).await?;
+            Ok(reply.map(Details::from))
+        })
     }
 
     /// Revokes or force-releases one holder of a shared lock, and leaves the others alone.

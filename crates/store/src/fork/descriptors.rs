@@ -94,13 +94,15 @@ impl<T> Deref for CloseOnFork<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        &self.0.as_ref().expect(PRESENT).1
+        let (_, value) = self.0.as_ref().expect(PRESENT);
+        value
     }
 }
 
 impl<T> DerefMut for CloseOnFork<T> {
     fn deref_mut(&mut self) -> &mut T {
-        &mut self.0.as_mut().expect(PRESENT).1
+        let (_, value) = self.0.as_mut().expect(PRESENT);
+        value
     }
 }
 
@@ -156,7 +158,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for CloseOnFork<T> {
 /// Fails as [`TcpStream::connect`] does.
 pub async fn connect_tcp(address: SocketAddr) -> io::Result<CloseOnFork<TcpStream>> {
     let open = if address.is_ipv4() { TcpSocket::new_v4 } else { TcpSocket::new_v6 };
-    connect(CloseOnFork::open(open)?, |socket| socket.connect(address)).await
+    let socket = CloseOnFork::open(open)?;
+    connect(socket, |socket| socket.connect(address)).await
 }
 
 /// Opens a connection to a Unix socket that forked children do not share.
@@ -165,7 +168,8 @@ pub async fn connect_tcp(address: SocketAddr) -> io::Result<CloseOnFork<TcpStrea
 ///
 /// Fails as [`UnixStream::connect`] does.
 pub async fn connect_unix(path: &Path) -> io::Result<CloseOnFork<UnixStream>> {
-    connect(CloseOnFork::open(UnixSocket::new_stream)?, |socket| socket.connect(path)).await
+    let socket = CloseOnFork::open(UnixSocket::new_stream)?;
+    connect(socket, |socket| socket.connect(path)).await
 }
 
 async fn connect<S, T, F: Future<Output = io::Result<T>>>(

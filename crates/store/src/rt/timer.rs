@@ -82,7 +82,8 @@ pub(super) fn is_paused() -> bool {
     // A paused runtime on another thread can skip ahead during a sample. If this thread was
     // descheduled for longer than the skip, that sample looks like one of a running clock, so
     // several must agree.
-    (0..4).any(|_| departs_from_real_time())
+    const SAMPLES: u32 = 4;
+    (0..SAMPLES).any(|_| departs_from_real_time())
 }
 
 /// Samples the current runtime's clock. Unless it is paused, it advances, but no more than the
@@ -96,7 +97,12 @@ fn departs_from_real_time() -> bool {
     }
 
     let advanced = before.elapsed();
-    advanced.is_zero() || advanced > outer.elapsed()
+    if advanced.is_zero() {
+        return true;
+    }
+
+    let real_elapsed = outer.elapsed();
+    advanced > real_elapsed
 }
 
 /// Returns this thread's helper, unless the current runtime's timers count real time.

@@ -79,7 +79,10 @@ pub fn decode(bytes: &[u8]) -> Option<Wakeup> {
             Wakeup::Granted(hand_off)
         }
         TURN => Wakeup::Turn(token),
-        NEXT => Wakeup::Next(token, Duration::from_micros(rest.number()?)),
+        NEXT => {
+            let micros_left = rest.number()?;
+            Wakeup::Next(token, Duration::from_micros(micros_left))
+        }
         WAITING => Wakeup::Waiting(token),
         REVOKED => Wakeup::Revoked(token),
         _ => return None,
@@ -111,7 +114,10 @@ impl Rest<'_> {
     fn fence(&mut self) -> Option<Option<FencingToken>> {
         match self.number()? {
             0 => Some(None),
-            number => FencingToken::new(number).ok().map(Some),
+            number => {
+                let token = FencingToken::new(number).ok()?;
+                Some(Some(token))
+            }
         }
     }
 }

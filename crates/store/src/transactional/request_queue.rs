@@ -48,7 +48,8 @@ impl<T> RequestQueue<T> {
 
     /// Moves the acquires of `token` that precede request `number` into the holders' lane.
     fn promote_acquires(&mut self, token: Token, number: Number) {
-        while let Some(&(_, earlier)) = self.acquires.range((token, 0)..(token, number)).next() {
+        let earlier_with_token = (token, 0)..(token, number);
+        while let Some(&(_, earlier)) = self.acquires.range(earlier_with_token.clone()).next() {
             let Some(acquire) = self.remove(earlier) else { break };
             self.holders.insert(earlier, acquire);
         }
