@@ -154,8 +154,10 @@ impl Quorum {
         let has_majority = self.has_majority(results);
         self.node_timeout.record(took, has_majority);
 
-        let mut replies = results.iter().flatten().flatten();
-        let has_grant = replies.any(|reply| matches!(reply.answer, Acquired::Granted(_)));
+        let has_grant = results.iter().any(|result| match result {
+            Some(Ok(reply)) => matches!(reply.answer, Acquired::Granted(_)),
+            _ => false,
+        });
         if has_grant || !has_majority {
             self.ballot_timeout.record(took, has_majority);
         }

@@ -50,7 +50,9 @@ impl Backoff {
     /// Waits until the node may be tried, or returns `None` at `until`. Hold the result for the
     /// duration of the request.
     pub(crate) async fn turn(&self, clock: &Clock, until: Moment) -> Option<Turn<'_>> {
-        let slot = clock.timeout_at(until, self.slots.acquire()).await?.ok()?;
+        let Some(Ok(slot)) = clock.timeout_at(until, self.slots.acquire()).await else {
+            return None;
+        };
         if self.state().is_none() {
             return Some((slot, None));
         }

@@ -162,7 +162,8 @@ impl Node {
 
     /// Returns an error if the node may have lost live leases, and so must not grant new ones.
     pub(crate) fn quarantined(&self, now: Moment) -> Option<StoreError> {
-        let since = now.saturating_since(self.known().restarted?);
+        let restarted_at = self.known().restarted?;
+        let since = now.saturating_since(restarted_at);
         let left = self.quarantine.saturating_sub(since);
         if left.is_zero() {
             return None;

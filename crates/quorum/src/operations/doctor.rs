@@ -43,11 +43,8 @@ pub(crate) async fn diagnose(quorum: &Quorum, request: &DiagnoseRequest, by: Mom
 /// absence. Settings that can lose a lock remain failures, because the node may vote again.
 fn weigh(check: Check, can_vote: bool) -> Check {
     let is_absent = !can_vote || check.name == Check::CONNECTION;
-    if is_absent && !matches!(check.name, "eviction" | "persistence") {
-        check.tolerated()
-    } else {
-        check
-    }
+    let concerns_safety = matches!(check.name, "eviction" | "persistence");
+    if is_absent && !concerns_safety { check.tolerated() } else { check }
 }
 
 /// Acquires and releases the scratch name on one node.
@@ -99,7 +96,7 @@ fn distinct(quorum: &Quorum) -> Check {
 
 fn majority(quorum: &Quorum, votes: &[Result<(), StoreError>]) -> Check {
     const NAME: &str = "quorum-votes";
-    let voters = votes.iter().flatten().count();
+    let voters = votes.iter().filter(|vote| vote.is_ok()).count();
     let mut detail = format!("{voters} of {} nodes can vote (need {})", votes.len(), quorum.needed);
     if voters == votes.len() {
         return Check::ok(NAME, detail);
@@ -123,7 +120,8 @@ fn majority(quorum: &Quorum, votes: &[Result<(), StoreError>]) -> Check {
 
 fn max_ttl(quorum: &Quorum) -> Option<Check> {
     let own = quorum.max_ttl.as_duration();
-    let recorded = quorum.nodes.iter().filter_map(|node| node.restart_state()?.max_ttl).max()?;
+    let states = quorum.nodes.iter().filter_map(|node| node.restart_state());
+    let recorded = states.filter_map(|state| state.max_ttl).max()?;
     let detail = format!("this client's maximum TTL is {own:?}; the nodes have {recorded:?}");
 
     if own == recorded {

@@ -75,11 +75,12 @@ pub(crate) async fn list(
     };
 
     let locks = inspect_page(quorum, &page, by).await?;
+    let next_node = at.node + 1;
     let next = match page.next {
         Some(cursor) => Some(ListCursor { cursor: Some(cursor), ..at }),
         // A lock that none of `needed` nodes listed is free.
-        None if at.node + 1 >= quorum.needed + at.missing => None,
-        None => Some(ListCursor { node: at.node + 1, ..at }),
+        None if next_node >= quorum.needed + at.missing => None,
+        None => Some(ListCursor { node: next_node, ..at }),
     };
     let cursor = next.map(|next| next.write());
     Ok(Reply::new(Page::new(locks, cursor)))
@@ -114,7 +115,7 @@ async fn inspect_page(
 async fn too_few(
     quorum: &Arc<Quorum>,
     request: &ListRequest,
-    last: StoreError,
+    last_error: StoreError,
     by: Moment,
 ) -> StoreError {
     let mut asked = request.clone();
@@ -125,7 +126,7 @@ async fn too_few(
 
     let results = round.results();
     if answered(results) >= quorum.needed {
-        return last;
+        return last_error;
     }
     no_quorum(quorum, results, fencelock_store::Outcome::NotDone, |_: &Page| "listed")
 }
@@ -139,11 +140,14 @@ struct ListCursor {
 }
 
 impl ListCursor {
+    /// The byte that precedes the node's own cursor, which may be empty.
+    const HAS_CURSOR: u8 = 1;
+
     fn write(&self) -> Cursor {
         let small = |number: usize| u8::try_from(number).unwrap_or(u8::MAX);
         let mut bytes = vec![small(self.node), small(self.missing)];
         if let Some(cursor) = &self.cursor {
-            bytes.push(1);
+            bytes.push(Self::HAS_CURSOR);
             bytes.extend_from_slice(cursor.as_bytes());
         }
         Cursor::new(bytes)
@@ -155,7 +159,7 @@ impl ListCursor {
             [node, missing] => {
                 Ok(Self { node: (*node).into(), missing: (*missing).into(), cursor: None })
             }
-            [node, missing, 1, rest @ ..] => Ok(Self {
+            [node, missing, Self::HAS_CURSOR, rest @ ..] => Ok(Self {
                 node: (*node).into(),
                 missing: (*missing).into(),
                 cursor: Some(Cursor::new(rest)),

@@ -190,7 +190,9 @@ impl Renewal {
     fn remains_exclude(&self, lease: usize, results: &[Option<NodeResult<Vec<Renewed>>>]) -> bool {
         let missing =
             count(results, |answers| matches!(answers.get(lease), Some(Renewed::NotHeld(_))));
-        self.batch[lease].names.len() > 1 || missing < self.quorum.needed
+        let is_set = self.batch[lease].names.len() > 1;
+        let is_gone_from_majority = missing >= self.quorum.needed;
+        is_set || !is_gone_from_majority
     }
 
     /// Releases the remaining copies of a lost lease.
@@ -231,7 +233,8 @@ impl Late<Vec<Renewed>> for Renewal {
 
         for (lease, answer) in reply.answer.iter().enumerate() {
             let missing = matches!(answer, Renewed::NotHeld(why) if heal::is_missing(why));
-            if missing && standing.get(lease) == Some(&true) {
+            let is_still_held = standing.get(lease) == Some(&true);
+            if missing && is_still_held {
                 let open = Arc::clone(&self.in_flight[lease]);
                 heal::begin(&self.quorum, node, &self.batch[lease], open, self.sent);
             }

@@ -187,9 +187,9 @@ impl Subscriber {
 
     /// Ends the subscription. Returns `true` for the first call.
     fn end(&self) -> bool {
-        let first = !self.is_over.swap(true, Ordering::AcqRel);
+        let was_over = self.is_over.swap(true, Ordering::AcqRel);
         self.listeners.at_nodes().remove(&self.listener);
-        first
+        !was_over
     }
 }
 

@@ -111,7 +111,10 @@ impl InFlightRequests {
     /// Marks the lease as being released. Call this before sending the first release. Returns
     /// `None` if no request is in flight.
     pub(crate) fn begin_release(&self, token: Token) -> Option<Arc<ReleaseState>> {
-        let back = Arc::clone(&self.entries().get(&token)?.back);
+        let back = match self.entries().get(&token) {
+            Some(entry) => Arc::clone(&entry.back),
+            None => return None,
+        };
         back.begun.store(true, Ordering::SeqCst);
         Some(back)
     }

@@ -70,8 +70,11 @@ impl After {
         match self {
             Self::Anything => true,
             Self::Stray(deadline) => {
-                let refused = deadline.zip(reply.at).is_some_and(|(deadline, at)| at > deadline);
-                reply.answer == Released::Held || refused
+                let is_past_deadline = match (deadline, reply.at) {
+                    (Some(deadline), Some(at)) => at > deadline,
+                    _ => false,
+                };
+                reply.answer == Released::Held || is_past_deadline
             }
         }
     }
@@ -121,7 +124,8 @@ impl Sweeper {
             }
         }
 
-        if self.send(sweep).is_none() {
+        let was_sent = self.send(sweep).is_some();
+        if !was_sent {
             self.state.end(key);
             tracing::warn!(
                 target: "fencelock_quorum::sweeper",
@@ -148,7 +152,8 @@ impl Sweeper {
             *queue = Some(sender);
         }
 
-        queue.as_ref()?.send(sweep).ok()
+        let sender = queue.as_ref()?;
+        sender.send(sweep).ok()
     }
 
     /// Waits until the backlog is empty.
@@ -230,7 +235,8 @@ struct Running {
 impl Running {
     /// Takes the follow-up. After `None`, a new push may reuse the key, so drop must not remove it.
     fn next(&mut self) -> Option<Sweep> {
-        let next = self.state.as_ref()?.next(self.key);
+        let state = self.state.as_ref()?;
+        let next = state.next(self.key);
         if next.is_none() {
             self.state = None;
         }

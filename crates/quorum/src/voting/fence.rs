@@ -94,7 +94,8 @@ fn time_of_nodes(
             }
 
             known.sort_unstable();
-            Some(known[known.len() / 2])
+            let median = known[known.len() / 2];
+            Some(median)
         }
     }
 }

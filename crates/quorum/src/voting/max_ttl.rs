@@ -60,7 +60,8 @@ pub(crate) async fn verify(quorum: &Quorum, by: Moment) -> Result<(), StoreError
 
 /// Returns the highest maximum ttl that any node has recorded.
 fn highest(replies: &[Option<NodeResult<Option<RestartState>>>]) -> Option<Duration> {
-    answers(replies).filter_map(|(_, state)| state.as_ref()?.max_ttl).max()
+    let states = answers(replies).filter_map(|(_, state)| state.as_ref());
+    states.filter_map(|state| state.max_ttl).max()
 }
 
 /// Sends an acquire to one node. After a grant, the node's restart state is up to date.
@@ -107,7 +108,8 @@ async fn alongside<T>(main: impl Future<Output = T>, side: impl Future) -> T {
 /// than the client's own. Returns whether any grant was discarded.
 pub(crate) fn discard_early_votes(quorum: &Quorum, round: &mut Round<Acquired>) -> bool {
     let own = quorum.max_ttl.as_duration();
-    let recorded = quorum.nodes.iter().filter_map(|node| node.restart_state()?.max_ttl).max();
+    let states = quorum.nodes.iter().filter_map(|node| node.restart_state());
+    let recorded = states.filter_map(|state| state.max_ttl).max();
     let Some(recorded) = recorded else { return false };
     if recorded == own {
         return false;

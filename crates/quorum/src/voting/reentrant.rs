@@ -61,13 +61,23 @@ pub(crate) async fn agree(
 
     // The other nodes refuse a token from a node whose clock is far ahead. Fall back to the next
     // one, as long as that is still the highest of a majority.
-    for &token in tokens.iter().skip(quorum.needed - 1).rev() {
+    for &token in highest_of_majorities(&tokens, quorum.needed) {
         match write(quorum, request, votes, token, by).await {
             Err(Disagreement::Refused(Refusal::FenceAhead)) => {}
             result => return result.map(Fence::Token),
         }
     }
+
     Err(Disagreement::Refused(Refusal::FenceAhead))
+}
+
+/// Returns each token that is the highest among some `needed` of them, in descending order.
+fn highest_of_majorities(
+    ascending: &[FencingToken],
+    needed: usize,
+) -> impl Iterator<Item = &FencingToken> {
+    let too_low = needed - 1;
+    ascending.iter().skip(too_low).rev()
 }
 
 /// Writes `fence` to a majority, or a larger token if another hold has already written that.
@@ -93,11 +103,12 @@ async fn write(
         );
 
         // `Behind` with the same token means that another hold of this owner wrote it first.
-        let has_it = |reply: &Raised| [Raised::Raised, Raised::Behind(fence)].contains(reply);
-        round.until(|replies| count(replies, has_it) >= quorum.needed).await;
+        let has_fence =
+            |reply: &Raised| *reply == Raised::Raised || *reply == Raised::Behind(fence);
+        round.until(|replies| count(replies, has_fence) >= quorum.needed).await;
 
         let replies = round.results();
-        if count(replies, has_it) >= quorum.needed {
+        if count(replies, has_fence) >= quorum.needed {
             return Ok(fence);
         }
         if count(replies, |reply| *reply == Raised::Refused(Refusal::FenceAhead)) > 0 {

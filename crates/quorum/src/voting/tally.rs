@@ -176,11 +176,13 @@ fn reached<A>(results: &[Option<NodeResult<A>>]) -> usize {
 /// Returns the error kind that alone prevents a majority, or else `NoQuorum`.
 fn kind<A>(quorum: &Quorum, results: &[Option<NodeResult<A>>]) -> StoreErrorKind {
     let kinds = errors(results).map(StoreError::kind);
-    let common = most_common(kinds.clone());
-    match common {
-        None | Some(StoreErrorKind::Unavailable) => StoreErrorKind::NoQuorum,
-        Some(kind) if kinds.filter(|other| *other == kind).count() > quorum.spare() => kind,
-        Some(_) => StoreErrorKind::NoQuorum,
+    let Some(common) = most_common(kinds.clone()) else { return StoreErrorKind::NoQuorum };
+
+    let prevents_majority = kinds.filter(|kind| *kind == common).count() > quorum.spare();
+    if prevents_majority && common != StoreErrorKind::Unavailable {
+        common
+    } else {
+        StoreErrorKind::NoQuorum
     }
 }
 
