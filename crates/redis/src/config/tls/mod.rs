@@ -64,7 +64,9 @@ impl Tls {
             }
             path => Ok(path.map(Pem::from)),
         };
-        let identity = match (path("cert")?, path("key")?) {
+        let certificate = path("cert")?;
+        let key = path("key")?;
+        let identity = match (certificate, key) {
             (Some(certificate), Some(key)) => Some(Identity { certificate, key }),
             (None, None) => None,
             _ => return Err(config("the Redis URL must set both cert and key, or neither")),
@@ -82,7 +84,8 @@ impl Tls {
         };
         let accepts_any = redis_py_accepts_any(&setting, danger)?;
 
-        Ok(Self { ca: path("ca")?, identity, accepts_any, ..Self::default() })
+        let ca = path("ca")?;
+        Ok(Self { ca, identity, accepts_any, ..Self::default() })
     }
 
     /// Applies the builder's settings, which override the URL's.
@@ -163,8 +166,9 @@ fn redis_py_accepts_any<'u>(
         }
     };
 
+    let checks_certificate = !accepts_any;
     if let Some(checks_host) = setting("ssl_check_hostname")
-        && boolean(checks_host) != Some(!accepts_any)
+        && boolean(checks_host) != Some(checks_certificate)
     {
         return Err(config(
             "the host name is verified together with the certificate; remove ssl_check_hostname, \

@@ -45,7 +45,8 @@ impl ServerCertVerifier for PinVerifier {
             Err(Error::InvalidCertificate(error))
                 if is_untrusted(&error) && self.pins.contains(certificate) =>
             {
-                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+                let parsed = ParsedCertificate::try_from(certificate)?;
+                verify_server_name(&parsed, name)?;
                 Ok(ServerCertVerified::assertion())
             }
             result => result,

@@ -64,7 +64,10 @@ impl AckSettings {
 pub(super) const SETTINGS: [&str; 3] = ["replicas", "fsync", "acknowledge_within"];
 
 pub(super) fn read(query: &Query) -> Result<AckSettings, StoreError> {
-    let replicas = query.get("replicas").map(replicas).transpose()?.unwrap_or(0);
+    let replicas = match query.get("replicas") {
+        Some(text) => replicas(text)?,
+        None => 0,
+    };
     let level = match (query.get("fsync"), replicas) {
         (None | Some("no"), 0) => Acknowledge::None,
         (None | Some("no"), replicas) => Acknowledge::Replicas(replicas),
@@ -94,9 +97,12 @@ fn duration(text: &str) -> Result<Duration, StoreError> {
         Some(number) => read(number).map(Duration::from_millis),
         None => text.strip_suffix('s').and_then(read).map(Duration::from_secs),
     };
-    duration.filter(|duration| *duration >= AckSettings::MIN_TIMEOUT).ok_or_else(|| {
-        config("acknowledge_within in the Redis URL must be a duration such as 100ms or 2s")
-    })
+    match duration {
+        Some(duration) if duration >= AckSettings::MIN_TIMEOUT => Ok(duration),
+        _ => Err(config(
+            "acknowledge_within in the Redis URL must be a duration such as 100ms or 2s",
+        )),
+    }
 }
 
 #[cfg(test)]

@@ -18,7 +18,8 @@ pub(super) fn with_socket_credentials_in_query(text: &str) -> String {
 /// Returns `None` unless `text` is a socket URL with credentials before its path.
 fn move_socket_credentials(text: &str) -> Option<String> {
     let rest = text.trim_start_matches("redis+").strip_prefix("unix://")?;
-    let (authority, path) = rest.split_at(rest.find(['/', '?', '#'])?);
+    let authority_end = rest.find(['/', '?', '#'])?;
+    let (authority, path) = rest.split_at(authority_end);
     let credentials = authority.strip_suffix('@')?.replace('&', "%26");
     let (user, password) = credentials.split_once(':').unwrap_or((&credentials, ""));
 

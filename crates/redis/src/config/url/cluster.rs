@@ -23,10 +23,9 @@ pub(super) fn read(text: &str) -> Result<RedisUrl, StoreError> {
         }
     }
 
-    Ok(RedisUrl {
-        tls: query.tls(text)?,
-        ..RedisUrl::new(Endpoint::Cluster(servers), 0, &url, &query)?
-    })
+    let tls = query.tls(text)?;
+    let without_tls = RedisUrl::new(Endpoint::Cluster(servers), 0, &url, &query)?;
+    Ok(RedisUrl { tls, ..without_tls })
 }
 
 #[cfg(test)]

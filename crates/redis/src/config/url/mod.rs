@@ -154,6 +154,8 @@ impl RedisUrl {
         let inline_user = Some(url.username()).filter(|user| !user.is_empty());
         let user = one_credential(inline_user, query.get("user"), "user")?;
         let password = one_credential(url.password(), query.get("pass"), "password")?;
+        let network = network::read(query)?;
+        let acknowledge = acknowledge::read(query)?;
 
         Ok(Self {
             endpoint,
@@ -161,8 +163,8 @@ impl RedisUrl {
             user: user.filter(|user| !user.is_empty()),
             password: password.map(Password::new),
             provider: None,
-            network: network::read(query)?,
-            acknowledge: acknowledge::read(query)?,
+            network,
+            acknowledge,
             fence_key: query.fence_key(),
             tls: None,
         })
@@ -201,7 +203,9 @@ impl FromStr for RedisUrl {
         match url.scheme() {
             "redis" | "rediss" => {
                 let query = Query::of(&url, &["db"])?;
-                Ok(RedisUrl { tls: query.tls(text)?, ..tcp(&url, &query)? })
+                let tls = query.tls(text)?;
+                let without_tls = tcp(&url, &query)?;
+                Ok(RedisUrl { tls, ..without_tls })
             }
             "redis+unix" | "unix" => unix(&url),
             // The scheme is not quoted: in `PASSWORD:...`, it is the password.
@@ -265,7 +269,10 @@ fn unix(url: &Url) -> Result<RedisUrl, StoreError> {
     }
 
     let query = Query::read(url, &["db"])?;
-    let database = query.get("db").map(database).transpose()?.unwrap_or(0);
+    let database = match query.get("db") {
+        Some(text) => database(text)?,
+        None => 0,
+    };
     RedisUrl::new(Endpoint::Unix(PathBuf::from(path)), database, url, &query)
 }
 
@@ -274,7 +281,8 @@ struct Query(Vec<(String, String)>);
 
 /// Returns whether the scheme is `rediss`, `rediss+sentinel` or `rediss+cluster`.
 fn has_tls(text: &str) -> bool {
-    text.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("rediss"))
+    const SCHEME: &str = "rediss";
+    text.get(..SCHEME.len()).is_some_and(|start| start.eq_ignore_ascii_case(SCHEME))
 }
 
 impl Query {
@@ -320,8 +328,10 @@ impl Query {
             let key = aliases::standard_key(key);
 
             let is_in_scheme = !is_for_tls(key) || valid.contains(&"ssl");
-            let is_accepted =
-                valid.contains(&key) || (is_in_scheme && ignored::accepts(key, value)?);
+            let mut is_accepted = valid.contains(&key);
+            if !is_accepted && is_in_scheme {
+                is_accepted = ignored::accepts(key, value)?;
+            }
             if !is_accepted {
                 let quotable_key = if secrets::is_option(pair, query) { Some(key) } else { None };
                 return Err(unknown_key(quotable_key, valid));
@@ -330,7 +340,8 @@ impl Query {
                 return Err(config(format!("the Redis URL sets {key} twice")));
             }
 
-            pairs.push((key.to_owned(), decode(value, key)?));
+            let value = decode(value, key)?;
+            pairs.push((key.to_owned(), value));
         }
         Ok(Self(pairs))
     }
@@ -372,7 +383,10 @@ fn unknown_key(key: Option<&str>, valid: &[&str]) -> StoreError {
     }
 
     let edits = |known: &str| strsim::damerau_levenshtein(known, key);
-    let typos = valid.iter().filter(|known| edits(known) <= (known.len() / 2).min(2));
+    let typos = valid.iter().filter(|known| {
+        let most_edits = (known.len() / 2).min(2);
+        edits(known) <= most_edits
+    });
     let hint = match typos.min_by_key(|known| edits(known)) {
         Some(nearest) => format!("the nearest valid one is '{nearest}'"),
         None => format!("valid settings are {}", valid.join(", ")),

@@ -54,18 +54,25 @@ pub(super) fn read(query: &Query) -> Result<Network, StoreError> {
         _ => limit("health_check_interval")?,
     };
 
+    let dial_timeout = limit("dial_timeout")?;
+    let request_timeout = limit("request_timeout")?;
+    let sentinel_timeout = limit("sentinel_timeout")?;
+    let dns_timeout = limit("dns_timeout")?;
+
+    let family = match query.get("family") {
+        None | Some("0") => Family::Any,
+        Some("4") => Family::V4,
+        Some("6") => Family::V6,
+        Some(_) => return Err(config("family in the Redis URL must be 4, 6, or 0 for both")),
+    };
+
     Ok(Network {
-        dial_timeout: limit("dial_timeout")?,
-        request_timeout: limit("request_timeout")?,
-        sentinel_timeout: limit("sentinel_timeout")?.unwrap_or(SENTINEL_TIMEOUT),
-        dns_timeout: limit("dns_timeout")?.unwrap_or(DNS_TIMEOUT),
+        dial_timeout,
+        request_timeout,
+        sentinel_timeout: sentinel_timeout.unwrap_or(SENTINEL_TIMEOUT),
+        dns_timeout: dns_timeout.unwrap_or(DNS_TIMEOUT),
         health_check_interval: health_check_interval.unwrap_or(HEALTH_CHECK_INTERVAL),
-        family: match query.get("family") {
-            None | Some("0") => Family::Any,
-            Some("4") => Family::V4,
-            Some("6") => Family::V6,
-            Some(_) => return Err(config("family in the Redis URL must be 4, 6, or 0 for both")),
-        },
+        family,
     })
 }
 

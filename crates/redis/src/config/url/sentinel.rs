@@ -39,10 +39,9 @@ pub(super) fn read(text: &str) -> Result<RedisUrl, StoreError> {
         user: query.get("sentinel_user").filter(|user| !user.is_empty()).map(str::to_owned),
         password: query.get("sentinel_pass").map(Password::new),
     };
-    Ok(RedisUrl {
-        tls: query.tls(text)?,
-        ..RedisUrl::new(Endpoint::Sentinels(service), chosen, &url, &query)?
-    })
+    let tls = query.tls(text)?;
+    let without_tls = RedisUrl::new(Endpoint::Sentinels(service), chosen, &url, &query)?;
+    Ok(RedisUrl { tls, ..without_tls })
 }
 
 /// `/SERVICE[/db]`
@@ -60,7 +59,8 @@ fn path(url: &Url) -> Result<(String, Option<u32>), StoreError> {
              redis+sentinel://host1,host2,host3/mymaster",
         ));
     }
-    Ok((decode(name, "service")?, number))
+    let name = decode(name, "service")?;
+    Ok((name, number))
 }
 
 impl fmt::Display for Service {
