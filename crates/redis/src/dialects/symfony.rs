@@ -112,7 +112,8 @@ async fn renew(
 ) -> StoreResult<Vec<Renewed>> {
     driver::renew(executor, batch, by, tagged::renewed, |part| {
         let names = part.iter().flat_map(|request| request.names.iter());
-        let mut call = executor.script_on(&MOVE, names, 1 + 4 * part.len(), 64 * part.len());
+        let arguments = 1 + 4 * part.len();
+        let mut call = executor.script_on(&MOVE, names, arguments, 64 * part.len());
         call.arg(b"l");
         for request in part {
             call.arg(request.names.len());
@@ -150,10 +151,10 @@ async fn downgrade(
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b'd', [left]) => {
-            let remaining = time_left(left)?.ok_or(UNKNOWN_CODE)?;
+            let Some(remaining) = time_left(left)? else { return Err(UNKNOWN_CODE) };
             Ok(Downgraded::Shared { remaining })
         }
-        (b'n', [why]) => Ok(Downgraded::NotHeld(not_held(bytes(why)?)?)),
+        (b'n', [why]) => not_held(why).map(Downgraded::NotHeld),
         _ => Err(UNKNOWN_CODE),
     })
 }
@@ -225,13 +226,18 @@ fn decode_inspection(fields: &[Value]) -> Result<Inspection, DecodeError> {
     let [letter, what, left, readers] = fields else { return Err(UNKNOWN_CODE) };
     match bytes(letter)? {
         b"e" => Ok(Inspection::Free { fencing_token: None }),
-        b"f" => Ok(Inspection::Foreign(foreign_type(bytes(what)?))),
+        b"f" => {
+            let type_name = bytes(what)?;
+            Ok(Inspection::Foreign(foreign_type(type_name)))
+        }
         way @ (b"w" | b"r") => {
             let mut holder = Holder::new(time_left(left)?);
-            holder.proof = Some(TOKEN_FORMAT.proof(bytes(what)?));
+            let member = bytes(what)?;
+            holder.proof = Some(TOKEN_FORMAT.proof(member));
             if way == b"r" {
+                let readers = number(readers)?;
                 let mut sharing = Sharing::default();
-                sharing.holders = u32::try_from(number(readers)?.max(1)).unwrap_or(u32::MAX);
+                sharing.holders = tagged::holder_count(readers);
                 sharing.used = sharing.holders;
                 holder.sharing = Some(sharing);
             }

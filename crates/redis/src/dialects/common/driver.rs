@@ -48,7 +48,8 @@ async fn renew_chunk(
 
     let mut refused = None;
     let reply: Reply<Vec<_>> = tagged::read(executor, &response, |value| {
-        let results = part.iter().zip(tagged::list_of(value, part.len())?);
+        let values = tagged::list_of(value, part.len())?;
+        let results = part.iter().zip(values);
         results.map(|(request, value)| decode(request, value, &mut refused)).collect()
     })?;
 
@@ -79,10 +80,11 @@ pub(crate) async fn shorten(
 
     tagged::read(executor, &response, |_| {
         if number(value).is_ok() {
-            let remaining = time_left(value)?.unwrap_or(request.ttl.as_duration());
+            let left = time_left(value)?;
+            let remaining = left.unwrap_or(request.ttl.as_duration());
             return Ok(Shortened::Shortened { remaining });
         }
-        Ok(Shortened::NotHeld(not_held(bytes(value)?)?))
+        not_held(value).map(Shortened::NotHeld)
     })
 }
 
@@ -97,15 +99,17 @@ pub(crate) async fn exchange_token(
     let response = execute_as_holder(executor, call, by).await?;
 
     let granted = |left: &Value, rest: &[Value], novelty| {
-        let left = time_left(left)?.unwrap_or(request.ttl.as_duration());
-        Ok(Exchanged::Granted(Grant::new(fence(rest)?, left, novelty)))
+        let left = time_left(left)?;
+        let fence = fence(rest)?;
+        let remaining = left.unwrap_or(request.ttl.as_duration());
+        Ok(Exchanged::Granted(Grant::new(fence, remaining, novelty)))
     };
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b'g', [left, rest @ ..]) => granted(left, rest, Novelty::Fresh),
         (b'y', [left, rest @ ..]) => granted(left, rest, Novelty::Repeated),
         (b's', []) => Ok(Exchanged::Refused(Refusal::TokenRetired)),
         (b'o', []) => Ok(Exchanged::Refused(Refusal::FenceAhead)),
-        (b'n', [why]) => Ok(Exchanged::NotHeld(not_held(bytes(why)?)?)),
+        (b'n', [why]) => not_held(why).map(Exchanged::NotHeld),
         _ => Err(UNKNOWN_CODE),
     })
 }
@@ -161,10 +165,13 @@ pub(crate) async fn force_release(
     // A resent copy could remove the next holder.
     let response = executor.execute(&mut call.resend(Resend::Never), by).await?;
 
-    tagged::read(executor, &response, |value| match decode(list(value)?)? {
-        Inspection::Held(holder) => Ok(Forced::Removed(holder)),
-        Inspection::Free { .. } => Ok(Forced::WasFree),
-        Inspection::Foreign(kind) => Ok(Forced::Foreign(kind)),
-        _ => Err(UNKNOWN_CODE),
+    tagged::read(executor, &response, |value| {
+        let fields = list(value)?;
+        match decode(fields)? {
+            Inspection::Held(holder) => Ok(Forced::Removed(holder)),
+            Inspection::Free { .. } => Ok(Forced::WasFree),
+            Inspection::Foreign(kind) => Ok(Forced::Foreign(kind)),
+            _ => Err(UNKNOWN_CODE),
+        }
     })
 }

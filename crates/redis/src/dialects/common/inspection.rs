@@ -66,14 +66,15 @@ pub(crate) async fn connect(
     executor: &Executor,
     by: Moment,
 ) -> StoreResult<()> {
-    let mut last = None;
+    let mut last_reply = None;
     for (_, server) in executor.connections.primaries(&executor.clock, by).await? {
         let mut call = dialect.inspect_call(executor, &[]);
         call.route = Route::Server(server);
-        last = Some(execute(dialect, executor, call, 0, by).await?);
+        let reply = execute(dialect, executor, call, 0, by).await?;
+        last_reply = Some(reply);
     }
 
-    let reply = match last {
+    let reply = match last_reply {
         Some(reply) => reply,
         None => inspect_slot(dialect, executor, Vec::new(), by).await?,
     };
@@ -127,6 +128,7 @@ async fn execute(
         Err(error) if count == 0 && error.source().is_some_and(needs_keys) => {
             Ok(Reply::new(Vec::new()))
         }
-        response => dialect.decode_inspections(executor, &response?, count),
+        Err(error) => Err(error),
+        Ok(response) => dialect.decode_inspections(executor, &response, count),
     }
 }

@@ -24,7 +24,8 @@ pub(crate) fn read<A>(
 
 /// Splits a list into its result code and the remaining fields.
 pub(crate) fn split_code(value: &Value) -> Result<(u8, &[Value]), DecodeError> {
-    let (letter, rest) = reply::list(value)?.split_first().ok_or(DecodeError("an empty list"))?;
+    let elements = reply::list(value)?;
+    let (letter, rest) = elements.split_first().ok_or(DecodeError("an empty list"))?;
     match bytes(letter)? {
         [letter] => Ok((*letter, rest)),
         _ => Err(UNKNOWN_CODE),
@@ -32,10 +33,12 @@ pub(crate) fn split_code(value: &Value) -> Result<(u8, &[Value]), DecodeError> {
 }
 
 pub(crate) fn name<'n>(index: &Value, names: &'n Names) -> Result<&'n LockName, DecodeError> {
-    let index = usize::try_from(number(index)?).ok().and_then(|index| index.checked_sub(1));
-    index
-        .and_then(|index| names.as_slice().get(index))
-        .ok_or(DecodeError("a key that was not requested"))
+    const NOT_REQUESTED: DecodeError = DecodeError("a key that was not requested");
+
+    let one_based = number(index)?;
+    let one_based = usize::try_from(one_based).map_err(|_| NOT_REQUESTED)?;
+    let index = one_based.checked_sub(1).ok_or(NOT_REQUESTED)?;
+    names.as_slice().get(index).ok_or(NOT_REQUESTED)
 }
 
 pub(crate) fn busy(rest: &[Value], names: &Names) -> Result<Busy, DecodeError> {
@@ -52,9 +55,14 @@ pub(crate) fn foreign(rest: &[Value], names: &Names) -> Result<Foreign, DecodeEr
     Ok(Foreign::new(name, kind))
 }
 
+/// Converts the number of holders that a script reported. A held lock has at least one.
+pub(crate) fn holder_count(reported: i64) -> u32 {
+    u32::try_from(reported.max(1)).unwrap_or(u32::MAX)
+}
+
 /// Decodes the reason returned by `held.lua`.
-pub(crate) fn not_held(why: &[u8]) -> Result<NotHeld, DecodeError> {
-    match why {
+pub(crate) fn not_held(why: &Value) -> Result<NotHeld, DecodeError> {
+    match bytes(why)? {
         b"a" => Ok(NotHeld::Absent),
         b"t" => Ok(NotHeld::Taken),
         [b'f', word @ ..] => Ok(NotHeld::Foreign(foreign_type(word))),
@@ -89,7 +97,8 @@ pub(crate) fn inspections(
     decode: impl Fn(&[Value]) -> Result<Inspection, DecodeError>,
 ) -> StoreResult<Vec<Inspection>> {
     read(executor, response, |value| {
-        list_of(value, width * count)?.chunks_exact(width).map(decode).collect()
+        let fields = list_of(value, width * count)?;
+        fields.chunks_exact(width).map(decode).collect()
     })
 }
 
@@ -104,7 +113,10 @@ pub(crate) fn acquired(request: &AcquireRequest, value: &Value) -> Result<Acquir
     let grant = |left, novelty| Acquired::Granted(Grant::new(Fence::None, left, novelty));
     match split_code(value)? {
         (b'g', []) => Ok(grant(ttl, Novelty::Fresh)),
-        (b'y', [left]) => Ok(grant(time_left(left)?.unwrap_or(ttl), Novelty::Repeated)),
+        (b'y', [left]) => {
+            let left = time_left(left)?;
+            Ok(grant(left.unwrap_or(ttl), Novelty::Repeated))
+        }
         (b's', []) => Ok(Acquired::Refused(Refusal::TokenRetired)),
         (b'b', rest) => Ok(Acquired::Busy(busy(rest, &request.names)?)),
         (b'f', rest) => Ok(Acquired::Foreign(foreign(rest, &request.names)?)),
@@ -119,7 +131,8 @@ pub(crate) fn renewed(
     refused: &mut Option<String>,
 ) -> Result<Renewed, DecodeError> {
     if number(value).is_ok() {
-        let remaining = time_left(value)?.unwrap_or(request.ttl.as_duration());
+        let left = time_left(value)?;
+        let remaining = left.unwrap_or(request.ttl.as_duration());
         return Ok(Renewed::extended(remaining));
     }
 
@@ -129,7 +142,7 @@ pub(crate) fn renewed(
             *refused = Some(text);
             Ok(Renewed::Unknown)
         }
-        None => Ok(Renewed::NotHeld(not_held(why)?)),
+        None => not_held(value).map(Renewed::NotHeld),
     }
 }
 
@@ -145,7 +158,8 @@ pub(crate) fn released(value: &Value) -> Result<Released, DecodeError> {
 
 /// Decodes a fencing counter. Returns `None` if no token has been issued.
 pub(crate) fn fencing_token(value: &Value) -> Result<Option<FencingToken>, DecodeError> {
-    let Ok(text) = std::str::from_utf8(bytes(value)?) else { return Ok(None) };
+    let digits = bytes(value)?;
+    let Ok(text) = std::str::from_utf8(digits) else { return Ok(None) };
     let Ok(number) = text.parse() else { return Ok(None) };
     Ok(FencingToken::new(number).ok())
 }

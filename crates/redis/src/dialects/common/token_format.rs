@@ -50,14 +50,18 @@ impl TokenFormat {
         let token = match self {
             Self::Hex => return Token::from_hex(value).ok(),
             Self::Base64Url => unbase64(value, b"-_")?,
-            Self::Base64 => unbase64(value.strip_suffix(b"==")?, b"+/")?,
+            Self::Base64 => {
+                let unpadded = value.strip_suffix(b"==")?;
+                unbase64(unpadded, b"+/")?
+            }
             Self::Uuid => {
                 let hex: Vec<u8> = value.iter().copied().filter(|byte| *byte != b'-').collect();
                 Token::from_hex(&hex).ok()?
             }
         };
 
-        if self.write(&token) == value { Some(token) } else { None }
+        let is_canonical = self.write(&token) == value;
+        if is_canonical { Some(token) } else { None }
     }
 
     /// Returns the proof of ownership: the decoded token if possible, otherwise the whole value.
@@ -72,15 +76,22 @@ impl TokenFormat {
 /// The first 62 characters of both alphabets.
 const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
-/// Encodes base64 without padding.
-fn base64(bytes: &[u8], last: &[u8; 2]) -> Vec<u8> {
-    let alphabet = [&ALPHABET[..], last].concat();
+const SEXTET_BITS: usize = 6;
+const SEXTET_MASK: u32 = 0b11_1111;
+
+/// Encodes base64 without padding. `symbols` completes the alphabet.
+fn base64(bytes: &[u8], symbols: &[u8; 2]) -> Vec<u8> {
+    let alphabet = [&ALPHABET[..], symbols].concat();
     let mut text = Vec::with_capacity(24);
     for chunk in bytes.chunks(3) {
         let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or(0));
         let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for index in 0..=chunk.len() {
-            let sextet = (bits >> (18 - 6 * index)) & 63;
+        let sextets =
+            [bits >> 18, bits >> 12, bits >> 6, bits].map(|shifted| shifted & SEXTET_MASK);
+
+        let chunk_bits = chunk.len() * 8;
+        let sextets_used = chunk_bits.div_ceil(SEXTET_BITS);
+        for &sextet in &sextets[..sextets_used] {
             text.push(alphabet[sextet as usize]);
         }
     }
@@ -88,24 +99,30 @@ fn base64(bytes: &[u8], last: &[u8; 2]) -> Vec<u8> {
 }
 
 /// Decodes a token from base64, ignoring the trailing bits.
-fn unbase64(text: &[u8], last: &[u8; 2]) -> Option<Token> {
+fn unbase64(text: &[u8], symbols: &[u8; 2]) -> Option<Token> {
     const CHARACTERS: usize = 22;
     if text.len() != CHARACTERS {
         return None;
     }
 
-    let alphabet = [&ALPHABET[..], last].concat();
-    let mut bits = Vec::with_capacity(CHARACTERS * 6);
+    let alphabet = [&ALPHABET[..], symbols].concat();
+    let mut bits = Vec::with_capacity(CHARACTERS * SEXTET_BITS);
     for character in text {
         let sextet = alphabet.iter().position(|known| known == character)?;
-        for shift in (0..6).rev() {
-            bits.push((sextet >> shift) & 1 == 1);
+        for shift in (0..SEXTET_BITS).rev() {
+            let bit = (sextet >> shift) & 1;
+            bits.push(bit == 1);
         }
     }
 
     let mut bytes = [0; Token::BYTES];
     for (byte, bits) in bytes.iter_mut().zip(bits.chunks(8)) {
-        *byte = bits.iter().fold(0, |byte, &bit| byte << 1 | u8::from(bit));
+        for &is_set in bits {
+            *byte <<= 1;
+            if is_set {
+                *byte |= 1;
+            }
+        }
     }
     Some(Token::from_bytes(bytes))
 }

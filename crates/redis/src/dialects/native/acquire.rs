@@ -195,18 +195,23 @@ pub(super) fn decode(
         b'y' => Ok(Acquired::Granted(fields.repeated(at)?)),
         b'b' => {
             let name = fields.name(&request.names)?.clone();
-            Ok(Acquired::Busy(Busy::new(name, fields.holder(at)?)))
+            let holder = fields.holder(at)?;
+            Ok(Acquired::Busy(Busy::new(name, holder)))
         }
         b'q' => {
             let name = fields.name(&request.names)?.clone();
             let position = fields.waiting()?;
-            let busy = Busy::new(name, fields.holder(at)?);
+            let holder = fields.holder(at)?;
+            let busy = Busy::new(name, holder);
             Ok(Acquired::Queued(Queued::new(busy, position)))
         }
         b'f' => Ok(Acquired::Foreign(fields.foreign(&request.names)?)),
         b'c' => Ok(Acquired::Refused(Refusal::CrowdFull)),
         b'i' => Ok(Acquired::Refused(Refusal::Impossible)),
-        b'o' => Ok(Acquired::Refused(Refusal::LimitDiffers { limit: fields.amount()? })),
+        b'o' => {
+            let limit = fields.amount()?;
+            Ok(Acquired::Refused(Refusal::LimitDiffers { limit }))
+        }
         other => refusal(other).map(Acquired::Refused).ok_or(UNKNOWN_CODE),
     }
 }
@@ -219,7 +224,7 @@ fn fresh_grant(request: &AcquireRequest, mut fields: Fields<'_>) -> Result<Grant
 
     let mut grant = Grant::new(fence, request.ttl.as_duration(), Novelty::Fresh);
     if !fields.is_empty() {
-        grant.last_fence = fields.fencing_token()?.filter(|last| Some(*last) != fence.token());
+        grant.last_fence = fields.fencing_token_other_than(fence.token())?;
         grant.waiting = fields.waiting()?;
     }
     Ok(grant)

@@ -38,7 +38,8 @@ fn decode(reply: &Value) -> Result<(Details, StoreTime), DecodeError> {
     let at = Fields::new(time)?.time()?;
     let mut state = Fields::new(state)?;
     let letter = state.letter()?;
-    let mut details = Details::from(inspect::decode(letter, state, at)?);
+    let inspection = inspect::decode(letter, state, at)?;
+    let mut details = Details::from(inspection);
 
     let mut kind = Kind::Lock;
     for element in rest {
@@ -46,7 +47,8 @@ fn decode(reply: &Value) -> Result<(Details, StoreTime), DecodeError> {
         match fields.letter()? {
             b'q' => {
                 details.waiting = fields.waiting()?;
-                kind = Kind::from_letter(char::from(fields.letter()?)).ok_or(UNKNOWN_CODE)?;
+                let kind_letter = fields.letter()?;
+                kind = Kind::from_letter(char::from(kind_letter)).ok_or(UNKNOWN_CODE)?;
                 let limit = fields.amount()?;
                 details.limit = if limit > 0 { Some((kind, limit)) } else { None };
             }
@@ -73,7 +75,8 @@ fn share(mut fields: Fields<'_>, kind: Kind, at: StoreTime) -> Result<Holder, De
 }
 
 fn waiter(mut fields: Fields<'_>, at: StoreTime) -> Result<Waiter, DecodeError> {
-    let last_seen = at.saturating_since(fields.time()?);
+    let seen_at = fields.time()?;
+    let last_seen = at.saturating_since(seen_at);
     let is_set = fields.flag()?;
     let letter = fields.letter()?;
     let permits = fields.amount()?;
@@ -84,7 +87,10 @@ fn waiter(mut fields: Fields<'_>, at: StoreTime) -> Result<Waiter, DecodeError> 
     let mode = match letter {
         b'x' => Mode::Exclusive,
         b's' => Mode::Shared,
-        b'o' => Mode::Owned(Owner::new(owner).map_err(|_| DecodeError("an invalid owner"))?),
+        b'o' => {
+            let owner = Owner::new(owner).map_err(|_| DecodeError("an invalid owner"))?;
+            Mode::Owned(owner)
+        }
         b'p' => Mode::Permits { permits, limit },
         b'c' => Mode::CountDown { count: limit },
         b'e' => Mode::Opening { count: limit },
@@ -92,7 +98,8 @@ fn waiter(mut fields: Fields<'_>, at: StoreTime) -> Result<Waiter, DecodeError> 
         _ => return Err(UNKNOWN_CODE),
     };
 
-    let mut waiter = Waiter::new(mode, fields.metadata()?, last_seen);
+    let metadata = fields.metadata()?;
+    let mut waiter = Waiter::new(mode, metadata, last_seen);
     waiter.is_set = is_set;
     Ok(waiter)
 }

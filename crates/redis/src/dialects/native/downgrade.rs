@@ -25,7 +25,10 @@ pub(crate) async fn downgrade(
 
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, at| match letter {
-        b'k' => Ok(Downgraded::Shared { remaining: fields.lease()?.remaining(at) }),
+        b'k' => {
+            let lease = fields.lease()?;
+            Ok(Downgraded::Shared { remaining: lease.remaining(at) })
+        }
         b'n' => Ok(Downgraded::NotHeld(fields.not_held()?)),
         _ => Err(UNKNOWN_CODE),
     })

@@ -40,8 +40,9 @@ pub(crate) async fn exchange_token(
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, at| match letter {
         b'g' => {
-            let fence =
-                fields.fencing_token()?.ok_or(DecodeError("a grant without a fencing token"))?;
+            let Some(fence) = fields.fencing_token()? else {
+                return Err(DecodeError("a grant without a fencing token"));
+            };
             let remaining = fields.lease()?.remaining(at);
             let grant = Grant::new(Fence::Token(fence), remaining, Novelty::Fresh);
             Ok(Exchanged::Granted(grant))

@@ -40,7 +40,8 @@ pub(crate) async fn heal(
         b'k' => Ok(Healed::Healed),
         b'b' => {
             let name = fields.name(&request.names)?.clone();
-            Ok(Healed::Busy(Busy::new(name, fields.holder(at)?)))
+            let holder = fields.holder(at)?;
+            Ok(Healed::Busy(Busy::new(name, holder)))
         }
         b'f' => Ok(Healed::Foreign(fields.foreign(&request.names)?)),
         other => refusal(other).map(Healed::Refused).ok_or(UNKNOWN_CODE),

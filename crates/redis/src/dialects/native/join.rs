@@ -79,10 +79,13 @@ fn mode(mode: &Mode) -> Option<Vec<u8>> {
         _ => return None,
     };
 
+    let limit = mode.limit().unwrap_or(0);
+    let owner_length = u64::try_from(owner.len()).unwrap_or(0);
+
     let mut text = vec![letter];
     text.extend_from_slice(&digits::<10>(u64::from(mode.weight())));
-    text.extend_from_slice(&digits::<10>(u64::from(mode.limit().unwrap_or(0))));
-    text.extend_from_slice(&digits::<2>(u64::try_from(owner.len()).unwrap_or(0)));
+    text.extend_from_slice(&digits::<10>(u64::from(limit)));
+    text.extend_from_slice(&digits::<2>(owner_length));
     text.extend_from_slice(owner);
     Some(text)
 }

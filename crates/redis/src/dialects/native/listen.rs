@@ -51,13 +51,17 @@ pub(crate) fn read(message: &[u8]) -> Result<Vec<Wakeup>, DecodeError> {
     let mut wakeups = Vec::with_capacity(2);
     while !fields.is_empty() {
         let letter = fields.letter()?;
-        let token = Token::from_hex(fields.take(Token::HEX_CHARACTERS)?)
+        let hex = fields.take(Token::HEX_CHARACTERS)?;
+        let token = Token::from_hex(hex)
             .map_err(|_| DecodeError("ignoring a wakeup message with an invalid token"))?;
 
         let wakeup = match letter {
             b'g' => Wakeup::Granted(hand_off(token, &mut fields)?),
             b't' => Wakeup::Turn(token),
-            b'n' => Wakeup::Next(token, Duration::from_micros(fields.time()?.as_micros())),
+            b'n' => {
+                let micros_left = fields.time()?.as_micros();
+                Wakeup::Next(token, Duration::from_micros(micros_left))
+            }
             b'w' => Wakeup::Waiting(token),
             b'r' => Wakeup::Revoked(token),
             _ => return Err(super::UNKNOWN_CODE),
@@ -74,8 +78,7 @@ fn hand_off(token: Token, fields: &mut Fields<'_>) -> Result<HandOff, DecodeErro
 
     let mut hand_off = HandOff::new(token, seen, at, claim);
     hand_off.fencing_token = fields.fencing_token()?;
-    hand_off.last_fence =
-        fields.fencing_token()?.filter(|last| Some(*last) != hand_off.fencing_token);
+    hand_off.last_fence = fields.fencing_token_other_than(hand_off.fencing_token)?;
     hand_off.waiting = fields.waiting()?;
     Ok(hand_off)
 }

@@ -186,7 +186,8 @@ fn listener_digits(listener: Option<ListenerId>) -> [u8; ListenerId::DIGITS] {
     let mut text = [b'0'; ListenerId::DIGITS];
     let mut bits = listener.map_or(0, ListenerId::as_u64);
     for digit in text.iter_mut().rev() {
-        let nibble = bits.to_le_bytes()[0] & 15;
+        let [low_byte, ..] = bits.to_le_bytes();
+        let nibble = low_byte & 0x0f;
         *digit = b"0123456789abcdef"[usize::from(nibble)];
         bits >>= 4;
     }
@@ -240,8 +241,10 @@ fn decode_list<A>(
     count: usize,
     mut decode: impl FnMut(u8, Fields<'_>, StoreTime) -> Result<A, DecodeError>,
 ) -> Result<(Vec<A>, StoreTime), DecodeError> {
-    let (time, replies) = list(value)?.split_first().ok_or(DecodeError("an empty list"))?;
-    let at = Fields::of(bytes(time)?).time()?;
+    let elements = list(value)?;
+    let (time, replies) = elements.split_first().ok_or(DecodeError("an empty list"))?;
+    let time_digits = bytes(time)?;
+    let at = Fields::of(time_digits).time()?;
     if replies.len() != count {
         return Err(DecodeError("a list of the wrong length"));
     }

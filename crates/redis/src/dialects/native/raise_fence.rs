@@ -28,7 +28,10 @@ pub(crate) async fn raise_fence(
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, _| match letter {
         b'k' => Ok(Raised::Raised),
-        b'h' => fields.fencing_token()?.map(Raised::Behind).ok_or(DecodeError("no fencing token")),
+        b'h' => match fields.fencing_token()? {
+            Some(highest) => Ok(Raised::Behind(highest)),
+            None => Err(DecodeError("no fencing token")),
+        },
         b'a' => Ok(Raised::Refused(Refusal::FenceAhead)),
         b'n' => Ok(Raised::NotHeld(fields.not_held()?)),
         _ => Err(UNKNOWN_CODE),

@@ -78,7 +78,9 @@ async fn step(executor: &Executor, part: &[RenewRequest], by: Moment) -> StoreRe
 /// Returns whether a batch with mixed parameters repeats a token, and so must not be reordered.
 fn has_repeats(batch: &[RenewRequest]) -> bool {
     let first = batch.first().and_then(plain_parameters);
-    if first.is_some() && batch.iter().all(|request| plain_parameters(request) == first) {
+    let is_one_plain_group =
+        first.is_some() && batch.iter().all(|request| plain_parameters(request) == first);
+    if is_one_plain_group {
         return false;
     }
 
@@ -106,6 +108,13 @@ struct Lease<'a> {
     index: usize,
 }
 
+/// The parts of a batch, in the order that the script takes them.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Section {
+    Plain,
+    Others,
+}
+
 impl<'a> RenewalBatch<'a> {
     pub(super) fn new(part: &'a [RenewRequest]) -> Self {
         let asked = part.iter().enumerate().map(|(index, request)| Lease { request, index });
@@ -117,8 +126,8 @@ impl<'a> RenewalBatch<'a> {
         // Group equal parameters with a stable sort. The batch is usually sorted already.
         leases.sort_by_key(|Lease { request, .. }| {
             let parameters = plain_parameters(request);
-            let goes_last = parameters.is_none();
-            (goes_last, parameters)
+            let section = if parameters.is_some() { Section::Plain } else { Section::Others };
+            (section, parameters)
         });
         let plain = leases.partition_point(|lease| is_plain(lease.request));
         Self { leases, plain }
@@ -129,11 +138,13 @@ impl<'a> RenewalBatch<'a> {
         const HELD: &[u8] = b"fl2mh";
         const END_OF_GROUPS: &[u8] = b"0";
         const ARGUMENT_BYTES: usize = 48;
+        const COMMON_ARGUMENTS: usize = 5;
+        const ARGUMENTS_PER_OTHER: usize = 5;
 
         let names = self.leases.iter().flat_map(|lease| lease.request.names.iter());
         let (plain, others) = self.leases.split_at(self.plain);
-        let count = 5 + plain.len() + 5 * others.len();
-        let mut call = executor.script_on(&SCRIPT, names, count, count * ARGUMENT_BYTES);
+        let arguments = COMMON_ARGUMENTS + plain.len() + ARGUMENTS_PER_OTHER * others.len();
+        let mut call = executor.script_on(&SCRIPT, names, arguments, arguments * ARGUMENT_BYTES);
         // The keeper has a single listener.
         call.listener = others.iter().find_map(|lease| lease.request.listener);
         call.arg(ahead_us().as_bytes());
@@ -255,12 +266,13 @@ fn decode(
     refused: &mut Option<String>,
 ) -> Result<Renewed, DecodeError> {
     match letter {
-        b'k' => Ok(Renewed::Extended {
-            remaining: fields.lease()?.remaining(at),
-            last_fence: fields.fencing_token()?,
-            revoked: fields.flag()?,
-            waiting: fields.waiting()?,
-        }),
+        b'k' => {
+            let remaining = fields.lease()?.remaining(at);
+            let last_fence = fields.fencing_token()?;
+            let revoked = fields.flag()?;
+            let waiting = fields.waiting()?;
+            Ok(Renewed::Extended { remaining, last_fence, revoked, waiting })
+        }
         b'n' => Ok(Renewed::NotHeld(fields.not_held()?)),
         b'e' => {
             *refused = Some(fields.text());

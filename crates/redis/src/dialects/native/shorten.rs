@@ -26,7 +26,10 @@ pub(crate) async fn shorten(
 
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, at| match letter {
-        b'k' => Ok(Shortened::Shortened { remaining: fields.lease()?.remaining(at) }),
+        b'k' => {
+            let lease = fields.lease()?;
+            Ok(Shortened::Shortened { remaining: lease.remaining(at) })
+        }
         b'n' => Ok(Shortened::NotHeld(fields.not_held()?)),
         _ => Err(UNKNOWN_CODE),
     })

@@ -227,7 +227,8 @@ pub(super) fn busy(
 ) -> Result<Busy, DecodeError> {
     let [which @ .., value] = rest else { return Err(UNKNOWN_CODE) };
     let mut busy = tagged::busy(which, &request.names)?;
-    let holder = format.holder(bytes(value)?, busy.holder.remaining);
+    let value = bytes(value)?;
+    let holder = format.holder(value, busy.holder.remaining);
     busy.holder = without_proof(holder);
     Ok(busy)
 }

@@ -50,9 +50,9 @@ impl Fenced {
         names: impl ExactSizeIterator<Item = &'n LockName> + Clone,
     ) -> Request {
         let keys: Vec<_> = names.clone().map(|name| executor.key(name)).collect();
-        let count = 2 * keys.len();
-
-        let mut call = Request::script(script, count, (count + 8, 256));
+        let locks_and_counters = 2 * keys.len();
+        let sizes = (locks_and_counters + 8, 256);
+        let mut call = Request::script(script, locks_and_counters, sizes);
         for key in &keys {
             call.arg(key);
         }
@@ -74,9 +74,10 @@ impl Fenced {
 
 /// Decodes the fencing token of a grant.
 fn granted(value: &Value) -> Result<Fence, DecodeError> {
-    let fence =
-        tagged::fencing_token(value)?.ok_or(DecodeError("a grant without a fencing token"))?;
-    Ok(Fence::Token(fence))
+    match tagged::fencing_token(value)? {
+        Some(token) => Ok(Fence::Token(token)),
+        None => Err(DecodeError("a grant without a fencing token")),
+    }
 }
 
 /// Delegates operations to the unfenced format.
@@ -181,8 +182,15 @@ fn decode(
     };
 
     match split_code(value)? {
-        (b'g', [fence]) => Ok(grant(granted(fence)?, None, Novelty::Fresh)),
-        (b'y', [left, fence]) => Ok(grant(granted(fence)?, time_left(left)?, Novelty::Repeated)),
+        (b'g', [fence]) => {
+            let fence = granted(fence)?;
+            Ok(grant(fence, None, Novelty::Fresh))
+        }
+        (b'y', [left, fence]) => {
+            let fence = granted(fence)?;
+            let left = time_left(left)?;
+            Ok(grant(fence, left, Novelty::Repeated))
+        }
         (b'o', []) => Ok(Acquired::Refused(Refusal::FenceAhead)),
         (b'b', [rest @ .., number]) => {
             let mut busy = busy(format, request, rest)?;
@@ -266,7 +274,8 @@ impl Inspect for Fenced {
 fn decode_fenced_inspection(fenced: &Fenced, fields: &[Value]) -> Result<Inspection, DecodeError> {
     let [plain @ .., number] = fields else { return Err(UNKNOWN_CODE) };
     let number = tagged::fencing_token(number)?;
-    Ok(match decode_inspection(fenced.format, plain)? {
+    let unfenced = decode_inspection(fenced.format, plain)?;
+    Ok(match unfenced {
         Inspection::Held(mut holder) => {
             holder.fencing_token = number;
             Inspection::Held(holder)

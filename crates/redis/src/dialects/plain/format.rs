@@ -79,6 +79,7 @@ impl Format {
         }
 
         let (token, metadata) = value.split_at_checked(self.token_format.length())?;
-        Some((self.token_format.read(token)?, metadata))
+        let token = self.token_format.read(token)?;
+        Some((token, metadata))
     }
 }

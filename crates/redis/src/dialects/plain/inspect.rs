@@ -44,8 +44,15 @@ pub(super) fn decode_inspection(
     let [letter, what, left] = fields else { return Err(UNKNOWN_CODE) };
     match bytes(letter)? {
         b"e" => Ok(Inspection::Free { fencing_token: None }),
-        b"h" => Ok(Inspection::Held(format.holder(bytes(what)?, time_left(left)?))),
-        b"f" => Ok(Inspection::Foreign(foreign_type(bytes(what)?))),
+        b"h" => {
+            let value = bytes(what)?;
+            let remaining = time_left(left)?;
+            Ok(Inspection::Held(format.holder(value, remaining)))
+        }
+        b"f" => {
+            let type_name = bytes(what)?;
+            Ok(Inspection::Foreign(foreign_type(type_name)))
+        }
         _ => Err(UNKNOWN_CODE),
     }
 }

@@ -51,8 +51,8 @@ impl Wake {
             return executor.script_on(script, names.iter(), 3, 128);
         };
 
-        let count = 2 * names.len();
-        let mut call = Request::script(script, count, (count, 128));
+        let locks_and_lists = 2 * names.len();
+        let mut call = Request::script(script, locks_and_lists, (locks_and_lists, 128));
         for name in names {
             call.arg(&executor.key(name));
             if let Some(slot) = executor.slot(name) {

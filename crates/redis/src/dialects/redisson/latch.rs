@@ -180,10 +180,14 @@ async fn set_limit(
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b's', [before]) => {
-            let before = u32::try_from(number(before)?).ok();
+            let before = number(before)?;
+            let before = u32::try_from(before).ok();
             Ok(LimitSet::Set { before, used: 0 })
         }
-        (b'f', [_, word]) => Ok(LimitSet::Foreign(foreign_type(bytes(word)?))),
+        (b'f', [_, word]) => {
+            let type_name = bytes(word)?;
+            Ok(LimitSet::Foreign(foreign_type(type_name)))
+        }
         _ => Err(UNKNOWN_CODE),
     })
 }
@@ -198,7 +202,10 @@ fn decode_inspection(fields: &[Value]) -> Result<Inspection, DecodeError> {
     Ok(match number(value) {
         Ok(0) => Inspection::Free { fencing_token: None },
         Ok(left) => Inspection::Held(closed(u32::try_from(left).unwrap_or(u32::MAX))),
-        Err(_) => Inspection::Foreign(foreign_type(bytes(value)?)),
+        Err(_) => {
+            let type_name = bytes(value)?;
+            Inspection::Foreign(foreign_type(type_name))
+        }
     })
 }
 

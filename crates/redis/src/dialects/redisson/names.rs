@@ -29,8 +29,9 @@ impl<'a> Keys<'a> {
 
     /// Appends one derived key for each lock.
     pub(super) fn with_auxiliary(mut self, key: impl Fn(&[u8]) -> Vec<u8>) -> Self {
-        let more: Vec<_> = self.keys[..self.names.len()].iter().map(|name| key(name)).collect();
-        self.keys.extend(more);
+        let lock_keys = &self.keys[..self.names.len()];
+        let auxiliary: Vec<_> = lock_keys.iter().map(|lock_key| key(lock_key)).collect();
+        self.keys.extend(auxiliary);
         self
     }
 
@@ -103,7 +104,8 @@ pub(super) fn own_field(token: &Token) -> Vec<u8> {
 
 /// Recovers the token from a field made by [`own_field`].
 pub(super) fn token_of(field: &[u8]) -> Option<Token> {
-    TokenFormat::Uuid.read(field.strip_suffix(NO_THREAD)?)
+    let uuid = field.strip_suffix(NO_THREAD)?;
+    TokenFormat::Uuid.read(uuid)
 }
 
 /// Returns the key that records one hold of an explicit owner.

@@ -150,11 +150,17 @@ async fn attempt(
 
 fn decode(request: &AcquireRequest, value: &Value) -> Result<Acquired, DecodeError> {
     match split_code(value)? {
-        (b'l', [limit]) => Ok(Acquired::Refused(Refusal::LimitDiffers { limit: amount(limit)? })),
+        (b'l', [limit]) => {
+            let limit = amount(limit)?;
+            Ok(Acquired::Refused(Refusal::LimitDiffers { limit }))
+        }
         (b'b', [left, used, limit]) => {
             let mut holder = Holder::new(time_left(left)?);
             holder.kind = Kind::Semaphore;
-            holder.sharing = Some(held(amount(used)?, amount(limit)?));
+
+            let used = amount(used)?;
+            let limit = amount(limit)?;
+            holder.sharing = Some(held(used, limit));
             Ok(Acquired::Busy(Busy::new(request.names.first().clone(), holder)))
         }
         _ => tagged::acquired(request, value),
@@ -171,7 +177,8 @@ fn held(used: u32, limit: u32) -> Sharing {
 }
 
 fn amount(value: &Value) -> Result<u32, DecodeError> {
-    u32::try_from(number(value)?).map_err(|_| DecodeError("an invalid permit count"))
+    let permits = number(value)?;
+    u32::try_from(permits).map_err(|_| DecodeError("an invalid permit count"))
 }
 
 async fn set_limit(
@@ -189,10 +196,14 @@ async fn set_limit(
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b's', [before, used]) => {
-            let before = u32::try_from(number(before)?).ok();
-            Ok(LimitSet::Set { before, used: amount(used)? })
+            let before = number(before)?;
+            let used = amount(used)?;
+            Ok(LimitSet::Set { before: u32::try_from(before).ok(), used })
         }
-        (b'f', [_, word]) => Ok(LimitSet::Foreign(foreign_type(bytes(word)?))),
+        (b'f', [_, word]) => {
+            let type_name = bytes(word)?;
+            Ok(LimitSet::Foreign(foreign_type(type_name)))
+        }
         _ => Err(UNKNOWN_CODE),
     })
 }
@@ -309,13 +320,20 @@ fn decode_inspection(fields: &[Value]) -> Result<Inspection, DecodeError> {
     let [letter, what, left, used, limit] = fields else { return Err(UNKNOWN_CODE) };
     match bytes(letter)? {
         b"e" => Ok(Inspection::Free { fencing_token: None }),
-        b"f" => Ok(Inspection::Foreign(foreign_type(bytes(what)?))),
+        b"f" => {
+            let type_name = bytes(what)?;
+            Ok(Inspection::Foreign(foreign_type(type_name)))
+        }
         b"h" => {
             let mut holder = Holder::new(time_left(left)?);
             holder.kind = Kind::Semaphore;
-            let permit: Option<[u8; Token::BYTES]> = bytes(what)?.try_into().ok();
-            holder.proof = permit.map(|permit| Proof::from(Token::from_bytes(permit)));
-            holder.sharing = Some(held(amount(used)?, amount(limit)?));
+            let permit = bytes(what)?;
+            let token = permit.try_into().ok().map(Token::from_bytes);
+            holder.proof = token.map(Proof::from);
+
+            let used = amount(used)?;
+            let limit = amount(limit)?;
+            holder.sharing = Some(held(used, limit));
             Ok(Inspection::Held(holder))
         }
         _ => Err(UNKNOWN_CODE),

@@ -229,8 +229,14 @@ async fn downgrade(
 
     let response = driver::execute_as_holder(executor, call, by).await?;
     let reply = tagged::read(executor, &response, |value| match split_code(value)? {
-        (b'd', [left]) => Ok(time_left(left)?.map(|remaining| Downgraded::Shared { remaining })),
-        (b'n', [why]) => Ok(Some(Downgraded::NotHeld(not_held(bytes(why)?)?))),
+        (b'd', [left]) => match time_left(left)? {
+            Some(remaining) => Ok(Some(Downgraded::Shared { remaining })),
+            None => Ok(None),
+        },
+        (b'n', [why]) => {
+            let why = not_held(why)?;
+            Ok(Some(Downgraded::NotHeld(why)))
+        }
         _ => Err(UNKNOWN_CODE),
     })?;
 
@@ -305,7 +311,10 @@ fn decode_inspection(fields: &[Value]) -> Result<Inspection, DecodeError> {
     let [letter, what, holds, left, readers] = fields else { return Err(UNKNOWN_CODE) };
     match bytes(letter)? {
         b"e" => Ok(Inspection::Free { fencing_token: None }),
-        b"f" => Ok(Inspection::Foreign(foreign_type(bytes(what)?))),
+        b"f" => {
+            let type_name = bytes(what)?;
+            Ok(Inspection::Foreign(foreign_type(type_name)))
+        }
         way @ (b"w" | b"r") => {
             let field = bytes(what)?;
             let ours = token_of(field);
@@ -317,12 +326,14 @@ fn decode_inspection(fields: &[Value]) -> Result<Inspection, DecodeError> {
 
             let mut sharing = Sharing::default();
             if way == b"r" {
-                sharing.holders = u32::try_from(number(readers)?.max(1)).unwrap_or(u32::MAX);
+                let readers = number(readers)?;
+                sharing.holders = tagged::holder_count(readers);
                 sharing.used = sharing.holders;
                 holder.sharing = Some(sharing);
             } else if ours.is_none() {
                 // Redisson's write lock is re-entrant.
-                sharing.holders = u32::try_from(number(holds)?.max(1)).unwrap_or(u32::MAX);
+                let holds = number(holds)?;
+                sharing.holders = tagged::holder_count(holds);
                 sharing.used = sharing.holders;
                 sharing.owner = Owner::new(field).ok();
                 holder.sharing = Some(sharing);

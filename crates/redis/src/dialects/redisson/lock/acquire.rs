@@ -99,10 +99,19 @@ pub(super) fn decode(
     };
 
     match split_code(value)? {
-        (b'g', [fence]) => Ok(grant(lock.granted(fence)?, None, Novelty::Fresh)),
-        (b'g', [fence, left]) => Ok(grant(lock.granted(fence)?, time_left(left)?, Novelty::Fresh)),
+        (b'g', [fence]) => {
+            let fence = lock.granted(fence)?;
+            Ok(grant(fence, None, Novelty::Fresh))
+        }
+        (b'g', [fence, left]) => {
+            let fence = lock.granted(fence)?;
+            let left = time_left(left)?;
+            Ok(grant(fence, left, Novelty::Fresh))
+        }
         (b'y', [left, fence]) => {
-            Ok(grant(lock.granted(fence)?, time_left(left)?, Novelty::Repeated))
+            let fence = lock.granted(fence)?;
+            let left = time_left(left)?;
+            Ok(grant(fence, left, Novelty::Repeated))
         }
         (b's', []) => Ok(Acquired::Refused(Refusal::TokenRetired)),
         (b'o', []) => Ok(Acquired::Refused(Refusal::FenceAhead)),

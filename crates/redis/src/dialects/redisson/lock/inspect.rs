@@ -53,12 +53,18 @@ pub(super) fn decode_inspection(lock: &Lock, fields: &[Value]) -> Result<Inspect
     match bytes(letter)? {
         b"e" => Ok(Inspection::Free { fencing_token: lock.fence(fence)? }),
         b"h" => {
-            let mut holder = held_by(bytes(what)?, number(holds)?);
+            let field = bytes(what)?;
+            let holds = number(holds)?;
+
+            let mut holder = held_by(field, holds);
             holder.remaining = time_left(left)?;
             holder.fencing_token = lock.fence(fence)?;
             Ok(Inspection::Held(holder))
         }
-        b"f" => Ok(Inspection::Foreign(foreign_type(bytes(what)?))),
+        b"f" => {
+            let type_name = bytes(what)?;
+            Ok(Inspection::Foreign(foreign_type(type_name)))
+        }
         _ => Err(UNKNOWN_CODE),
     }
 }
@@ -72,7 +78,7 @@ fn held_by(field: &[u8], holds: i64) -> Holder {
     }
 
     holder.proof = Some(Proof::new(field));
-    let holders = u32::try_from(holds.max(1)).unwrap_or(u32::MAX);
+    let holders = tagged::holder_count(holds);
     let mut sharing = Sharing::default();
     sharing.holders = holders;
     sharing.used = holders;

@@ -100,7 +100,8 @@ impl Lock {
     }
 
     fn granted(&self, value: &Value) -> Result<Fence, DecodeError> {
-        Ok(self.fence(value)?.map_or(Fence::None, Fence::Token))
+        let token = self.fence(value)?;
+        Ok(token.map_or(Fence::None, Fence::Token))
     }
 }
 
@@ -128,7 +129,8 @@ fn field_of(mode: &Mode) -> Result<&[u8], &'static str> {
 
 /// Returns the owner of a re-entrant hold, or nothing for another or unknown mode.
 fn owner_argument(mode: Option<&Mode>) -> &[u8] {
-    mode.and_then(|mode| field_of(mode).ok()).unwrap_or_default()
+    let Some(mode) = mode else { return b"" };
+    field_of(mode).unwrap_or_default()
 }
 
 impl DialectOps for Lock {
