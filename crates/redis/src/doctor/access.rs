@@ -88,7 +88,8 @@ async fn permissions(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     }
 
     let extra = required_by_deployment(setup, server);
-    missing.extend(denied(server, extra, &scratch).await?);
+    let missing_extra = denied(server, extra, &scratch).await?;
+    missing.extend(missing_extra);
     if !missing.is_empty() {
         let detail = format!("required commands are denied or renamed: {}", missing.join(" "));
         return Some(Check::fail(NAME, detail, restore(server, &missing, &scratch).await));
@@ -179,7 +180,8 @@ async fn denied(
 async fn may_run(server: &Server, command: &str, subject: &str) -> Result<Value, String> {
     const SCRIPT: &str = "return redis.acl_check_cmd(unpack(ARGV)) and 1 or 0";
     let mut words: Vec<_> = command.split('|').collect();
-    words.extend(&[subject, "0", "0"][..arity(command)]);
+    let sample_arguments = [subject, "0", "0"];
+    words.extend(&sample_arguments[..arity(command)]);
     server.eval(SCRIPT, &words).await
 }
 
@@ -239,7 +241,11 @@ fn channel_prefix(setup: &Setup<'_>) -> Option<String> {
     let own = |word| String::from_utf8_lossy(&setup.executor.keys.own(word)).into_owned();
     Some(match setup.dialect {
         Dialect::Native => own("wake:"),
-        Dialect::Spring => format!("{}-channel", own("").strip_suffix(":!")?),
+        Dialect::Spring => {
+            let own_prefix = own("");
+            let registry = own_prefix.strip_suffix(":!")?;
+            format!("{registry}-channel")
+        }
         Dialect::Redisson | Dialect::RedissonFenced | Dialect::RedissonFair => {
             "redisson_lock__channel:".into()
         }

@@ -26,7 +26,7 @@ pub(super) async fn discover(
     }
 
     let results = join_all(seeds.iter().map(|seed| query(setup, seed))).await;
-    let Some(seed) = results.iter().flatten().next() else {
+    let Some(seed) = results.iter().find_map(|result| result.as_ref().ok()) else {
         let checks = results.into_iter().filter_map(Result::err).collect();
         return Members { checks, ..Members::default() };
     };

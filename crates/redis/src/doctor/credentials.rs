@@ -27,7 +27,8 @@ pub(super) fn replica_failure(mut check: Check, url: &RedisUrl, primary: Option<
 
 /// Warns if a primary would lack the password that it needs as a replica.
 pub(super) async fn rejoin(primary: &Server, replicas: &[Server]) -> Option<Check> {
-    if !setting(primary, "masterauth").await?.is_empty() {
+    let masterauth = setting(primary, "masterauth").await?;
+    if !masterauth.is_empty() {
         return None;
     }
 

@@ -123,10 +123,15 @@ pub(super) fn writable_replica(setup: &Setup<'_>, server: &Server) -> Option<Che
 
 /// Returns the lag in seconds of each replica that has finished its initial sync.
 fn lags(server: &Server) -> Option<Vec<u64>> {
+    let connected = server.number("connected_slaves")?;
+
     let mut lags = Vec::new();
-    for index in 0..server.number("connected_slaves")? {
+    for index in 0..connected {
         let Some(line) = server.info(&format!("slave{index}")) else { break };
-        let lag = line.split(',').find_map(|field| field.strip_prefix("lag=")?.parse().ok());
+        let lag = line.split(',').find_map(|field| {
+            let seconds = field.strip_prefix("lag=")?;
+            seconds.parse().ok()
+        });
         if line.contains("state=online")
             && let Some(lag) = lag
         {
@@ -166,11 +171,14 @@ pub(super) fn acknowledgement(setup: &Setup<'_>, server: &Server) -> Option<Chec
 
     let level = setup.url.acknowledge.level;
     if matches!(level, Acknowledge::Disk { .. }) {
-        if server.version()? < (7, 2) {
+        let version = server.version()?;
+        if version < (7, 2) {
             let fix = "upgrade, or remove fsync= from the URL";
             return Some(Check::fail(NAME, "fsync=yes needs Redis 7.2 or newer", fix));
         }
-        if !has_aof(server)? {
+
+        let has_aof = has_aof(server)?;
+        if !has_aof {
             let fix = server.advice.configure("appendonly yes appendfsync always");
             return Some(Check::fail(NAME, "fsync=yes needs AOF", fix));
         }

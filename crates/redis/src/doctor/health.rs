@@ -10,6 +10,8 @@ use crate::{dialects::Dialect, eviction};
 
 /// The approximate memory use of one record with a short name.
 const RECORD_BYTES: u64 = 210;
+
+const MIB: u32 = 1024 * 1024;
 const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(1);
 
 pub(super) fn version(server: &Server) -> Option<Check> {
@@ -26,10 +28,14 @@ pub(super) fn version(server: &Server) -> Option<Check> {
     }
 
     let (product, version) = server.product()?;
-    let is_too_old = server.version()? < (7, 0);
+    let major_minor = server.version()?;
+    let is_too_old = major_minor < (7, 0);
     let imitation = [("Dragonfly", "dragonfly_version"), ("Kvrocks", "kvrocks_version")]
         .iter()
-        .find_map(|(name, field)| Some(format!("{name} {}", server.reported(field)?)));
+        .find_map(|(name, field)| {
+            let own_version = server.reported(field)?;
+            Some(format!("{name} {own_version}"))
+        });
 
     Some(match imitation {
         None if is_too_old => {
@@ -58,7 +64,9 @@ pub(super) fn role(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     if server.mode() == Some("cluster") && !setup.is_cluster() {
         return Some(wrong("part of a cluster", &format!("{scheme}+cluster://{address}")));
     }
-    if server.reported("role")? == "master" {
+
+    let role = server.reported("role")?;
+    if role == "master" {
         return Some(Check::ok("role", "primary"));
     }
 
@@ -87,7 +95,10 @@ pub(super) fn eviction(server: &Server) -> Option<Check> {
         Some("noeviction") => Check::ok(NAME, "the policy is noeviction"),
         Some(policy) => Check::ok(NAME, format!("{policy} has no effect until maxmemory is set")),
         None => {
-            let evicted = server.number("evicted_keys").filter(|count| *count > 0)?;
+            let evicted = server.number("evicted_keys")?;
+            if evicted == 0 {
+                return None;
+            }
             Check::warn(NAME, format!("the policy is hidden, but {evicted} keys were evicted"), fix)
         }
     })
@@ -112,8 +123,8 @@ pub(super) fn memory(setup: &Setup<'_>, server: &Server) -> Option<Check> {
         detail += &format!("; a name keeps about {RECORD_BYTES} bytes for {retain:?} after use");
     }
 
-    // Twice the current use, in whole MiB.
-    let fix = server.advice.configure(&format!("maxmemory {}mb", used.div_ceil(1 << 20) * 2));
+    let used_mib = used.div_ceil(u64::from(MIB));
+    let fix = server.advice.configure(&format!("maxmemory {}mb", 2 * used_mib));
     Some(if limit > 0 && free == 0 {
         Check::fail("memory", format!("full: {detail}"), fix)
     } else if free < limit / 10 {
@@ -124,11 +135,12 @@ pub(super) fn memory(setup: &Setup<'_>, server: &Server) -> Option<Check> {
 }
 
 fn size(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+    format!("{:.1} MiB", bytes as f64 / f64::from(MIB))
 }
 
 pub(super) fn clock(server: &Server) -> Option<Check> {
-    let time = StoreTime::from_micros(server.number("server_time_usec")?);
+    let micros = server.number("server_time_usec")?;
+    let time = StoreTime::from_micros(micros);
 
     // Only the part of the offset that the round trip cannot explain counts.
     let (offset, direction) = if time > server.sampled.end {

@@ -146,7 +146,11 @@ impl Server {
     /// Returns a field of `INFO`.
     pub(super) fn info(&self, name: &str) -> Option<&str> {
         let info = self.info.as_ref().ok()?;
-        text(info)?.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+        let info = text(info)?;
+        info.lines().find_map(|line| {
+            let after_name = line.strip_prefix(name)?;
+            after_name.strip_prefix(':')
+        })
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u64> {
@@ -169,7 +173,8 @@ impl Server {
 
         let is_valkey = field(&self.hello, "server") == Some("valkey");
         let product = if is_valkey { "Valkey" } else { "Redis" };
-        Some((product, field(&self.hello, "version")?))
+        let version = field(&self.hello, "version")?;
+        Some((product, version))
     }
 
     /// Returns the product's major and minor number.
@@ -218,10 +223,12 @@ pub(super) fn address(url: &RedisUrl) -> String {
 }
 
 pub(super) fn text(value: &Value) -> Option<&str> {
-    std::str::from_utf8(reply::bytes(value).ok()?).ok()
+    let bytes = reply::bytes(value).ok()?;
+    std::str::from_utf8(bytes).ok()
 }
 
 pub(super) fn field<'v>(map: &'v Value, name: &str) -> Option<&'v str> {
-    let (_, value) = map.as_map_iter()?.find(|(key, _)| text(key) == Some(name))?;
+    let mut pairs = map.as_map_iter()?;
+    let (_, value) = pairs.find(|(key, _)| text(key) == Some(name))?;
     text(value)
 }
