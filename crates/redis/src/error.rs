@@ -221,7 +221,8 @@ impl<'a> MissingPermission<'a> {
             return Self::Key;
         }
 
-        match text.split('\'').nth(1) {
+        let first_quoted = text.split('\'').nth(1);
+        match first_quoted {
             // The text of a script's error names no command, but has an apostrophe in "can't".
             Some(command) if !text.contains("executing the script") => Self::Command(command),
             _ => Self::Unnamed,

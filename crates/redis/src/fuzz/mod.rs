@@ -36,7 +36,8 @@ fn decode(stream: &[u8], chunk: usize) -> Vec<Result<(Value, usize), Malformed>>
 }
 
 fn values(stream: &[u8]) -> Vec<Value> {
-    decode(stream, stream.len()).into_iter().flatten().map(|(value, _)| value).collect()
+    let well_formed = decode(stream, stream.len()).into_iter().filter_map(Result::ok);
+    well_formed.map(|(value, _)| value).collect()
 }
 
 /// Counts the elements and bytes that a value's collections have allocated.

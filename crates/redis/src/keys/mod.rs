@@ -85,9 +85,13 @@ impl KeyMapping {
         match self {
             Self::Prefixed(prefix) => {
                 let encoded = key.strip_prefix(&prefix[..])?;
-                LockName::new(decode(encoded)?).ok()
+                let name = decode(encoded)?;
+                LockName::new(name).ok()
             }
-            Self::After(prefix) => LockName::new(key.strip_prefix(&prefix[..])?).ok(),
+            Self::After(prefix) => {
+                let name = key.strip_prefix(&prefix[..])?;
+                LockName::new(name).ok()
+            }
         }
     }
 
@@ -109,7 +113,9 @@ impl KeyMapping {
 
     /// Returns a listener's channel, which is specific to the slot on a cluster.
     pub(crate) fn channel(&self, slot: Option<u16>, listener: ListenerId) -> Vec<u8> {
-        let mut channel = self.channels(slot).split_off(1);
+        const KIND_BYTES: usize = 1;
+
+        let mut channel = self.channels(slot).split_off(KIND_BYTES);
         channel.extend_from_slice(listener.to_string().as_bytes());
         channel
     }
@@ -147,11 +153,15 @@ impl KeyMapping {
 }
 
 fn encode(prefix: &[u8], name: &[u8], key: &mut Vec<u8>) {
+    const ANY_LATER_INDEX: usize = 1;
+
     key.reserve(prefix.len() + name.len() + 8);
     key.extend_from_slice(prefix);
 
     // Most names need no escaping.
-    if !name.starts_with(b"!") && !name.iter().any(|&byte| is_encoded(byte, 1)) {
+    let needs_escaping =
+        name.starts_with(b"!") || name.iter().any(|&byte| is_encoded(byte, ANY_LATER_INDEX));
+    if !needs_escaping {
         key.extend_from_slice(name);
         return;
     }
@@ -175,12 +185,12 @@ fn is_encoded(byte: u8, index: usize) -> bool {
 /// Reverses [`encode`], rejecting any key that it would not produce.
 fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
     let mut name = Vec::with_capacity(encoded.len());
-    let mut rest = encoded.iter();
-    while let Some(&byte) = rest.next() {
+    let mut rest = encoded.iter().copied();
+    while let Some(byte) = rest.next() {
         let is_escape = byte == b'%';
         let decoded = if is_escape {
-            let high = digit(*rest.next()?)?;
-            let low = digit(*rest.next()?)?;
+            let high = rest.next().and_then(digit)?;
+            let low = rest.next().and_then(digit)?;
             high << 4 | low
         } else {
             byte

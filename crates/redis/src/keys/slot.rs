@@ -68,7 +68,8 @@ fn decimal(mut number: u32, digits: &mut [u8; 7]) -> &[u8] {
     let mut start = digits.len();
     loop {
         start -= 1;
-        digits[start] = b'0' + (number % 10).to_le_bytes()[0];
+        let digit = u8::try_from(number % 10).unwrap_or(0);
+        digits[start] = b'0' + digit;
         number /= 10;
         if number == 0 || start == 0 {
             return &digits[start..];

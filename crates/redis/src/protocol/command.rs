@@ -99,8 +99,9 @@ impl Command {
     /// Returns the word at a mark, including its framing.
     pub(crate) fn word_at(&self, mark: Mark) -> &[u8] {
         let bytes = self.bytes.get(usize::from(mark.bytes)..).unwrap_or_default();
-        let behind = first(bytes).map_or(0, |(_, rest)| rest.len());
-        &bytes[..bytes.len() - behind]
+        let Some((_, rest)) = first(bytes) else { return bytes };
+        let word_end = bytes.len() - rest.len();
+        &bytes[..word_end]
     }
 
     /// Appends the command to `out`, and returns the offset of its first word.
@@ -123,7 +124,8 @@ impl Command {
         let key_start = start + usize::from(entry.from.bytes);
         let key_end = key_start + self.word_at(entry.from).len();
         let arguments_end = start + usize::from(entry.until.bytes);
-        let count = usize::from(entry.until.words - entry.from.words) - 1;
+        let words_with_key = usize::from(entry.until.words - entry.from.words);
+        let count = words_with_key - 1;
         Parts { key: key_start..key_end, arguments: key_end..arguments_end, count }
     }
 }
@@ -146,9 +148,13 @@ fn first(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let digits = &bytes[1..header_end];
     let length = digits.iter().fold(0, |sum, digit| sum * 10 + usize::from(digit - b'0'));
 
-    let start = header_end + 2;
+    let start = header_end + b"\r\n".len();
     let end = start + length;
-    Some((bytes.get(start..end)?, bytes.get(end + 2..)?))
+    let next_start = end + b"\r\n".len();
+
+    let word = bytes.get(start..end)?;
+    let rest = bytes.get(next_start..)?;
+    Some((word, rest))
 }
 
 /// Writes a length header such as `$3\r\n`.
@@ -177,7 +183,8 @@ impl Digits {
         let mut at = self.0.len();
         loop {
             at -= 1;
-            self.0[at] = b"0123456789"[usize::try_from(number % 10).unwrap_or(0)];
+            let digit = usize::try_from(number % 10).unwrap_or(0);
+            self.0[at] = b"0123456789"[digit];
             number /= 10;
             if number == 0 {
                 return &self.0[at..];

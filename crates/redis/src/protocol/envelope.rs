@@ -33,7 +33,10 @@ impl Tag {
     /// Draws a tag for a call that must run on a primary.
     pub(crate) fn new() -> Self {
         let mut tag = [b'?'; 17];
-        tag[1..].copy_from_slice(&rt::fresh_tag().to_hex()[..16]);
+        let [_role_check, random @ ..] = &mut tag;
+        let hex = rt::fresh_tag().to_hex();
+        let length = random.len();
+        random.copy_from_slice(&hex[..length]);
         Self(tag)
     }
 
@@ -57,8 +60,8 @@ impl Tag {
                 bytes.drain(..self.0.len());
                 Some(Value::BulkString(bytes))
             }
-            Value::Array(parts) => match <[Value; 2]>::try_from(parts).ok()? {
-                [Value::BulkString(tag), result] if tag == self.0 => Some(result),
+            Value::Array(parts) => match <[Value; 2]>::try_from(parts) {
+                Ok([Value::BulkString(tag), result]) if tag == self.0 => Some(result),
                 _ => None,
             },
             _ => None,

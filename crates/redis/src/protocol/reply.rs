@@ -183,10 +183,20 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Reads a fencing token, and returns `None` if it only repeats `known`.
+    pub(crate) fn fencing_token_other_than(
+        &mut self,
+        known: Option<FencingToken>,
+    ) -> Result<Option<FencingToken>, DecodeError> {
+        let token = self.fencing_token()?;
+        if token == known { Ok(None) } else { Ok(token) }
+    }
+
     /// Reads a fencing token and the preceding flag that says whether this holder wrote it.
     pub(crate) fn fence(&mut self) -> Result<Fence, DecodeError> {
         let mark = self.letter()?;
-        match (mark, self.fencing_token()?) {
+        let token = self.fencing_token()?;
+        match (mark, token) {
             (b'0' | b'1', None) => Ok(Fence::None),
             (b'1', Some(token)) => Ok(Fence::Token(token)),
             (b'0', Some(token)) => Ok(Fence::Behind(token)),
@@ -195,15 +205,18 @@ impl<'a> Fields<'a> {
     }
 
     pub(crate) fn lease(&mut self) -> Result<LeaseFields, DecodeError> {
-        Ok(LeaseFields { stamp: self.digits(16)?, millis: self.digits(8)? })
+        let stamp = self.digits(16)?;
+        let millis = self.digits(8)?;
+        Ok(LeaseFields { stamp, millis })
     }
 
     /// Reads a one-based index and returns that name.
     pub(crate) fn name<'n>(&mut self, names: &'n Names) -> Result<&'n LockName, DecodeError> {
-        let index = usize::try_from(self.digits(4)?).ok().and_then(|index| index.checked_sub(1));
-        index
-            .and_then(|index| names.as_slice().get(index))
-            .ok_or(DecodeError("a key that was not requested"))
+        const NOT_REQUESTED: DecodeError = DecodeError("a key that was not requested");
+
+        let one_based = self.count()?;
+        let index = one_based.checked_sub(1).ok_or(NOT_REQUESTED)?;
+        names.as_slice().get(index).ok_or(NOT_REQUESTED)
     }
 
     pub(crate) fn metadata(self) -> Result<Metadata, DecodeError> {
@@ -212,7 +225,8 @@ impl<'a> Fields<'a> {
 
     /// Reads a four-digit count.
     pub(crate) fn count(&mut self) -> Result<usize, DecodeError> {
-        usize::try_from(self.digits(4)?).map_err(|_| DecodeError("a number that is out of range"))
+        let count = self.digits(4)?;
+        usize::try_from(count).map_err(|_| DecodeError("a number that is out of range"))
     }
 
     /// Returns whether all fields have been read.
@@ -222,8 +236,8 @@ impl<'a> Fields<'a> {
 
     /// Reads a queue length or position.
     pub(crate) fn waiting(&mut self) -> Result<u32, DecodeError> {
-        u32::try_from(self.digits(8)?)
-            .map_err(|_| DecodeError("a queue count that is out of range"))
+        let waiting = self.digits(8)?;
+        u32::try_from(waiting).map_err(|_| DecodeError("a queue count that is out of range"))
     }
 
     /// Reads a TTL.
@@ -288,7 +302,8 @@ impl<'a> Fields<'a> {
 
     /// Reads the holders of a shared lock; see `shares.lua`.
     fn sharing(&mut self, holder: &mut Holder, at: StoreTime) -> Result<(), DecodeError> {
-        let kind = Kind::from_letter(char::from(self.letter()?));
+        let letter = self.letter()?;
+        let kind = Kind::from_letter(char::from(letter));
         holder.kind = kind.ok_or(DecodeError("an unknown kind of lock"))?;
 
         let mut sharing = Sharing::default();
@@ -299,8 +314,10 @@ impl<'a> Fields<'a> {
 
         let length = self.length(2)?;
         if length > 0 {
-            let owner = Owner::new(self.take(length)?);
-            sharing.owner = Some(owner.map_err(|_| DecodeError("an owner name that is too long"))?);
+            let name = self.take(length)?;
+            let owner =
+                Owner::new(name).map_err(|_| DecodeError("an owner name that is too long"))?;
+            sharing.owner = Some(owner);
         }
 
         let others = self.length(2)?;
@@ -327,24 +344,26 @@ impl<'a> Fields<'a> {
         other.unattended = marks.is_unattended();
 
         let length = self.count()?;
-        other.metadata = Self::of(self.take(length)?).metadata()?;
+        let metadata = self.take(length)?;
+        other.metadata = Self::of(metadata).metadata()?;
         Ok(other)
     }
 
     /// Reads a length with this many digits.
     pub(crate) fn length(&mut self, digits: usize) -> Result<usize, DecodeError> {
-        usize::try_from(self.digits(digits)?)
-            .map_err(|_| DecodeError("a number that is out of range"))
+        let length = self.digits(digits)?;
+        usize::try_from(length).map_err(|_| DecodeError("a number that is out of range"))
     }
 
     /// Reads a number of permits, countdowns or parties.
     pub(crate) fn amount(&mut self) -> Result<u32, DecodeError> {
-        u32::try_from(self.digits(10)?).map_err(|_| DecodeError("a limit that is out of range"))
+        let amount = self.digits(10)?;
+        u32::try_from(amount).map_err(|_| DecodeError("a limit that is out of range"))
     }
 
     pub(crate) fn repeated(mut self, at: StoreTime) -> Result<Grant, DecodeError> {
         let fence = self.fence()?;
-        let last_fence = self.fencing_token()?.filter(|last| Some(*last) != fence.token());
+        let last_fence = self.fencing_token_other_than(fence.token())?;
         let waiting = self.waiting()?;
         let remaining = self.lease()?.remaining(at);
 
@@ -356,7 +375,8 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn foreign(mut self, names: &Names) -> Result<Foreign, DecodeError> {
         let name = self.name(names)?.clone();
-        Ok(Foreign::new(name, self.foreign_kind()?))
+        let kind = self.foreign_kind()?;
+        Ok(Foreign::new(name, kind))
     }
 
     pub(crate) fn foreign_kind(mut self) -> Result<ForeignKind, DecodeError> {

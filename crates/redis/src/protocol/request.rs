@@ -175,9 +175,11 @@ impl Request {
             return Vec::new();
         }
 
-        let mut words = self.command.words().skip(2);
-        let count = words.next().and_then(|count| std::str::from_utf8(count).ok()?.parse().ok());
-        words.take(count.unwrap_or(0)).collect()
+        let mut words = self.command.words().skip(KEY_COUNT_WORD);
+        let digits = words.next().unwrap_or_default();
+        let digits = std::str::from_utf8(digits).unwrap_or_default();
+        let key_count = digits.parse().unwrap_or(0);
+        words.take(key_count).collect()
     }
 
     /// Sets the run ID of the server that will receive the request.
@@ -253,10 +255,11 @@ impl Request {
     /// Builds the request that identifies a missing permission, if the failure does not name it.
     pub(crate) fn permission_check(&self, failure: &Failure) -> Option<Request> {
         const KEY: usize = 3;
-        let has_keys = self.command.words().nth(KEY - 1) != Some(b"0");
+        let has_keys = self.command.words().nth(KEY_COUNT_WORD) != Some(b"0");
         let key = if has_keys { self.command.words().nth(KEY) } else { None };
 
-        let request = acl::request(failure, self.script?.body, key)?;
+        let script = self.script?;
+        let request = acl::request(failure, script.body, key)?;
         Some(Request { route: self.route.clone(), asking: self.asking, ..request })
     }
 
@@ -281,3 +284,6 @@ impl Request {
 const COUNTS: &str = "local counts = true";
 
 const COUNTS_NOT: &str = "local counts = false";
+
+/// The position of the number of keys in a script call, after `EVALSHA` and the hash.
+const KEY_COUNT_WORD: usize = 2;

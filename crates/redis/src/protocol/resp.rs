@@ -20,6 +20,8 @@ const REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The most elements in one reply, at all depths.
 const ELEMENTS_MAX: usize = 1024 * 1024;
 
+const CRLF_BYTES: usize = 2;
+
 /// The progress through an incomplete reply.
 #[derive(Debug, Default)]
 pub(crate) struct Decoder {
@@ -88,10 +90,16 @@ impl Decoder {
 
         let children = match kind {
             b'$' | b'!' | b'=' => 0,
-            b'*' | b'~' | b'>' => length(line)?.unwrap_or(0),
-            b'%' => 2 * length(line)?.unwrap_or(0),
+            b'*' | b'~' | b'>' => entry_count(line)?,
+            b'%' => {
+                let pairs = entry_count(line)?;
+                2 * pairs
+            }
             // Attributes precede the value that they describe.
-            b'|' => 2 * length(line)?.unwrap_or(0) + 1,
+            b'|' => {
+                let pairs = entry_count(line)?;
+                2 * pairs + 1
+            }
             // Converting a big number takes quadratic time.
             b'(' if line.len() > DIGITS_MAX => return Err(Malformed),
             b'+' | b'-' | b':' | b'_' | b',' | b'#' | b'(' => 0,
@@ -111,7 +119,7 @@ fn build(rest: &mut &[u8]) -> Result<Value, Malformed> {
     let bytes = *rest;
     let end = line_length(bytes);
     let line = &bytes[1..end];
-    *rest = &bytes[end + 2..];
+    *rest = &bytes[end + CRLF_BYTES..];
 
     Ok(match bytes[0] {
         b'+' if line == b"OK" => Value::Okay,
@@ -121,7 +129,7 @@ fn build(rest: &mut &[u8]) -> Result<Value, Malformed> {
         b'$' => match length(line)? {
             Some(length) => {
                 let string = rest[..length].to_vec();
-                *rest = &rest[length + 2..];
+                *rest = &rest[length + CRLF_BYTES..];
                 Value::BulkString(string)
             }
             None => Value::Nil,
@@ -131,13 +139,15 @@ fn build(rest: &mut &[u8]) -> Result<Value, Malformed> {
             None => Value::Nil,
         },
         b'>' => {
-            let count = length(line)?.and_then(|count| count.checked_sub(1)).ok_or(Malformed)?;
-            let kind = push_kind(build(rest)?)?;
-            let data = build_many(rest, count)?;
+            let entries = entry_count(line)?;
+            let after_name = entries.checked_sub(1).ok_or(Malformed)?;
+            let name = build(rest)?;
+            let kind = push_kind(name)?;
+            let data = build_many(rest, after_name)?;
             Value::Push { kind, data }
         }
         _ => {
-            let length = Decoder::default().measure(bytes)?.ok_or(Malformed)?;
+            let Some(length) = Decoder::default().measure(bytes)? else { return Err(Malformed) };
             *rest = &bytes[length..];
             redis::parse_redis_value(&bytes[..length]).map_err(|_| Malformed)?
         }
@@ -180,9 +190,9 @@ fn after_crlf(bytes: &[u8], at: usize) -> Result<Option<usize>, Malformed> {
         return Err(Malformed);
     }
 
-    match bytes.get(at..at + 2) {
+    match bytes.get(at..at + CRLF_BYTES) {
         None => Ok(None),
-        Some(b"\r\n") => Ok(Some(at + 2)),
+        Some(b"\r\n") => Ok(Some(at + CRLF_BYTES)),
         Some(_) => Err(Malformed),
     }
 }
@@ -204,6 +214,12 @@ fn length(line: &[u8]) -> Result<Option<usize>, Malformed> {
             _ => Err(Malformed),
         },
     }
+}
+
+/// Reads the number of entries in an aggregate. A null has none.
+fn entry_count(line: &[u8]) -> Result<usize, Malformed> {
+    let length = length(line)?;
+    Ok(length.unwrap_or(0))
 }
 
 #[cfg(test)]
