@@ -82,9 +82,10 @@ impl Demoted {
 
     /// Returns the kept connection to `endpoint`, unless it is time to reconnect.
     fn current(&self, endpoint: &Endpoint) -> Option<Kept> {
-        self.kept()
-            .clone()
-            .filter(|kept| kept.endpoint == *endpoint && rt::boottime_now() < kept.reconnect_at)
+        let slot = self.kept();
+        let kept = slot.as_ref()?;
+        let is_current = kept.endpoint == *endpoint && rt::boottime_now() < kept.reconnect_at;
+        if is_current { Some(kept.clone()) } else { None }
     }
 
     fn kept(&self) -> MutexGuard<'_, Option<Kept>> {

@@ -80,7 +80,8 @@ impl Router {
             if let Endpoint::Sentinels(service) = &url.endpoint
                 && state.sentinels.is_none()
             {
-                state.sentinels = Some(Sentinels::watch(service, url, Arc::downgrade(self))?);
+                let sentinels = Sentinels::watch(service, url, Arc::downgrade(self))?;
+                state.sentinels = Some(sentinels);
             }
             (state.sentinels.clone(), state.generation)
         };
@@ -134,11 +135,12 @@ impl Router {
         }
 
         // Checked under the lock, so that either this fails or `depose` finds the connection.
-        if let Some(sentinels) = &state.sentinels
-            && (destination.generation != state.generation
-                || !sentinels.is_primary(&destination.endpoint))
-        {
-            return Err(error::unreachable(at, "the primary changed while connecting"));
+        if let Some(sentinels) = &state.sentinels {
+            let is_current = destination.generation == state.generation
+                && sentinels.is_primary(&destination.endpoint);
+            if !is_current {
+                return Err(error::unreachable(at, "the primary changed while connecting"));
+            }
         }
 
         state.sessions.retain(|session| session.strong_count() > 0);

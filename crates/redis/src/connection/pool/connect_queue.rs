@@ -37,7 +37,7 @@ pub(crate) struct ConnectQueue {
 struct State {
     /// The waiters, in ascending order of their numbers.
     waiters: VecDeque<Waiter>,
-    last: u64,
+    last_number: u64,
     next_sweep: Moment,
 }
 
@@ -113,8 +113,8 @@ impl ConnectQueue {
 
     fn join(&self) -> Entry<'_> {
         self.change(false, |state| {
-            state.last += 1;
-            let number = state.last;
+            state.last_number += 1;
+            let number = state.last_number;
             let relay = Arc::<Relay>::default();
             state.waiters.push_back(Waiter { number, relay: Arc::clone(&relay), is_parked: false });
             Entry { queue: self, number, relay, is_open: false }
@@ -140,9 +140,9 @@ impl ConnectQueue {
         let result = change(&mut state);
         self.count.store(state.waiters.len(), Ordering::Release);
 
-        let count = if is_open { usize::MAX } else { 1 };
+        let admitted = if is_open { usize::MAX } else { 1 };
         let mut unparked = Vec::new();
-        for waiter in state.waiters.iter_mut().take(count) {
+        for waiter in state.waiters.iter_mut().take(admitted) {
             if waiter.is_parked {
                 waiter.is_parked = false;
                 unparked.push(Arc::clone(&waiter.relay));
@@ -192,11 +192,11 @@ impl Entry<'_> {
     fn poll_turn(&self) -> Poll<()> {
         let mut state = self.queue.state();
         match state.position(self.number) {
-            Some(index @ 1..) => {
+            Some(0) | None => Poll::Ready(()),
+            Some(index) => {
                 state.waiters[index].is_parked = true;
                 Poll::Pending
             }
-            _ => Poll::Ready(()),
         }
     }
 }

@@ -31,7 +31,8 @@ impl Pool {
         by: Moment,
     ) -> Result<ChannelGuard, NoResponse> {
         self.left(clock, by)?;
-        let call = Call::new(self.manager()?, &self.target);
+        let manager = self.manager()?;
+        let call = Call::new(manager, &self.target);
 
         // Publish first, while the channel has no subscriber. If this user's scripts cannot
         // publish, no wakeup would ever arrive.
@@ -52,7 +53,8 @@ impl Pool {
         by: Moment,
     ) -> Result<ChannelGuard, NoResponse> {
         self.left(clock, by)?;
-        let call = Call::new(self.manager()?, &self.target);
+        let manager = self.manager()?;
+        let call = Call::new(manager, &self.target);
         self.subscribe(&call, kind, (channel, subscriber), clock, by).await
     }
 

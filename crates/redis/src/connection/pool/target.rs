@@ -121,7 +121,8 @@ impl Target {
                 (format!("the DNS lookup of {host}"), is_starting)
             }
             _ => {
-                let lookup = self.server.url.provider.as_ref()?.lookup();
+                let provider = self.server.url.provider.as_ref()?;
+                let lookup = provider.lookup();
                 if !lookup.is_starting() {
                     return None;
                 }

@@ -28,11 +28,17 @@ pub(super) struct Marker<'a> {
 impl<'a> Marker<'a> {
     /// Parses a marker. Returns `None` for any other value.
     pub(super) fn read(raw: &'a [u8]) -> Option<Self> {
-        let mut parts = std::str::from_utf8(raw).ok()?.split('|');
+        let text = std::str::from_utf8(raw).ok()?;
+        let mut parts = text.split('|');
         let run_id = parts.next().filter(|id| !id.is_empty())?;
-        let since = parts.next()?.parse().ok().map(StoreTime::from_micros)?;
-        let max_ttl = parts.next()?.parse().ok().map(Duration::from_millis)?;
-        Some(Self { run_id, since, max_ttl })
+        let since_micros = parts.next()?.parse().ok()?;
+        let max_ttl_millis = parts.next()?.parse().ok()?;
+
+        Some(Self {
+            run_id,
+            since: StoreTime::from_micros(since_micros),
+            max_ttl: Duration::from_millis(max_ttl_millis),
+        })
     }
 
     /// Returns whether the marker covers this guard's `max_ttl`. The writer of a marker for shorter

@@ -20,9 +20,13 @@ impl RestartGuard {
         names: impl Iterator<Item = &'n LockName> + Clone,
         sizes: (usize, usize),
     ) -> Request {
+        /// The maximum TTL and the run ID.
+        const GUARD_ARGUMENTS: usize = 2;
+
         let keys = names.clone().count() + 1;
-        let (count, bytes) = sizes;
-        let mut request = Request::script(script, keys, (keys + count + 2, bytes));
+        let (arguments, bytes) = sizes;
+        let words = keys + arguments + GUARD_ARGUMENTS;
+        let mut request = Request::script(script, keys, (words, bytes));
 
         let mut key = Vec::new();
         for name in names {
@@ -46,7 +50,8 @@ impl RestartGuard {
 
         match letter {
             b'z' => {
-                let left = fields.time().ok()?.saturating_since(now);
+                let quarantined_until = fields.time().ok()?;
+                let left = quarantined_until.saturating_since(now);
                 let what = format!(
                     "{at} restarted, lost its data or had an invalid `!boot` key, and can grant \
                      locks in {} s",
@@ -55,11 +60,13 @@ impl RestartGuard {
                 let outcome = if response.resent { Outcome::Unknown } else { Outcome::NotDone };
                 Some(Failure { outcome, ..self.quarantined(at, &what) }.into())
             }
-            b'm' => Some(StoreError::unsupported(format!(
-                "the ttl is more than the {:?} that {at} was initialised for; shorten it, or \
-                 raise the maximum with `fencelock init --max-ttl`",
-                fields.millis().ok()?
-            ))),
+            b'm' => {
+                let max_ttl = fields.millis().ok()?;
+                Some(StoreError::unsupported(format!(
+                    "the ttl is more than the {max_ttl:?} that {at} was initialised for; shorten \
+                     it, or raise the maximum with `fencelock init --max-ttl`"
+                )))
+            }
             _ => None,
         }
     }

@@ -92,7 +92,12 @@ impl Session {
     /// Returns whether the server is still the same read-only replica, and so accepted no write.
     pub(crate) async fn is_still(&self, replica: &Replica) -> bool {
         // A request rejected up front needs no check, but is too rare for a special case.
-        replica.wrote_nothing() && self.fetch_info().await.replica.as_ref() == Some(replica)
+        if !replica.wrote_nothing() {
+            return false;
+        }
+
+        let current = self.fetch_info().await;
+        current.replica.as_ref() == Some(replica)
     }
 
     /// Returns the error for a server that was a replica in the handshake, unless `INFO` shows that

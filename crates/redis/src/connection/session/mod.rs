@@ -176,7 +176,8 @@ impl Session {
     ///
     /// Replacing such a connection is safe, because it has no request that could be overtaken.
     pub(super) fn needs_check(&self) -> bool {
-        let is_quiet = self.quiet_for() >= self.network.health_check_interval * 3 / 2;
+        let longest_quiet = self.network.health_check_interval * 3 / 2;
+        let is_quiet = self.quiet_for() >= longest_quiet;
         if is_quiet && self.pipeline.is_idle() {
             self.needs_check.store(true, Ordering::Relaxed);
         }
@@ -298,7 +299,9 @@ impl Session {
         if sent_when_suspect && self.is_silent(now) {
             self.retire();
         } else if !self.is_suspect() {
-            self.silent_since.store(now.as_nanos().max(1), Ordering::Relaxed);
+            // Zero would mean that no request has gone unanswered.
+            let since = now.as_nanos().max(1);
+            self.silent_since.store(since, Ordering::Relaxed);
         }
     }
 }

@@ -87,7 +87,8 @@ impl ServerInfo {
         let was_never_replica = field("second_repl_offset") == Some("-1");
         let max_uptime = match (uptime, micros) {
             (Some(seconds), Some(micros)) if was_never_replica => {
-                Some(Duration::from_secs(seconds) + Duration::from_micros(micros % 1_000_000))
+                let fraction = Duration::from_micros(micros % 1_000_000);
+                Some(Duration::from_secs(seconds) + fraction)
             }
             _ => None,
         };
@@ -186,7 +187,8 @@ fn major(version: &str) -> Option<u32> {
 
 /// Returns the product and its version if the major version is below `least`.
 fn describe_if_older(product: &str, version: &str, least: u32) -> Option<String> {
-    if major(version)? >= least {
+    let major = major(version)?;
+    if major >= least {
         return None;
     }
     Some(format!("{product} {version}"))

@@ -68,7 +68,8 @@ pub(crate) async fn resolve(
         Ok(address) => (vec![SocketAddr::new(address, 0)], None),
         Err(_) => {
             let lookup = lookup(host, network);
-            match lookup.get().await.map_err(|cause| failed(&cause))? {
+            let found = lookup.get().await.map_err(|cause| failed(&cause))?;
+            match found {
                 Found::Fresh(addresses) => (addresses, None),
                 Found::Stale(addresses) => (addresses, Some(lookup)),
             }

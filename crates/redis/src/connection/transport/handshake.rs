@@ -58,10 +58,11 @@ pub(crate) async fn connect(
         message: format!("cannot get the credentials for {at}"),
         ..error::unreachable(at, &cause)
     };
-    let mut provided = match &url.provider {
-        Some(provider) => Some(provider.get().await.map_err(no_credentials)?),
-        None => None,
-    };
+    let mut provided = None;
+    if let Some(provider) = &url.provider {
+        let credentials = provider.get().await.map_err(no_credentials)?;
+        provided = Some(credentials);
+    }
 
     let mut refetch = url.provider.as_ref();
     loop {
@@ -84,8 +85,11 @@ pub(crate) async fn connect(
             Some(provider) if failure.kind == StoreErrorKind::Denied => provider,
             _ => return Err(allow_for_rotation(failure, &url)),
         };
-        provided = Some(provider.lookup().fresh().await.map_err(no_credentials)?);
-        if with_credentials(&url, provided.as_ref()) == url {
+        let fresh = provider.lookup().fresh().await.map_err(no_credentials)?;
+        provided = Some(fresh);
+
+        let is_unchanged = with_credentials(&url, provided.as_ref()) == url;
+        if is_unchanged {
             return Err(allow_for_rotation(failure, &url));
         }
     }
@@ -164,5 +168,6 @@ fn security(
         notice::once(at, notice::CLEAR_PASSWORD);
     }
 
-    url.tls.as_ref().map(|tls| tls.settings(at)).transpose()
+    let Some(tls) = &url.tls else { return Ok(None) };
+    tls.settings(at).map(Some)
 }

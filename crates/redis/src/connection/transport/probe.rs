@@ -31,10 +31,12 @@ impl Probe {
         let limit = url.network.dial_timeout.unwrap_or(step);
 
         let opening = Box::pin(handshake::connect(url, &url.endpoint, &[], limit, &at));
-        let opened = rt::timeout(by.saturating_since(rt::boottime_now()), opening).await;
-        let Some(opened) = opened else { return Err(error::unreachable(&at, "timed out")) };
+        let time_left = by.saturating_since(rt::boottime_now());
+        let Some(opened) = rt::timeout(time_left, opening).await else {
+            return Err(error::unreachable(&at, "timed out"));
+        };
 
-        let stream = opened?.stream;
+        let handshake::Opened { stream, .. } = opened?;
         Ok(Self { pipeline: Pipeline::new(stream, Arc::default()), by, step })
     }
 

@@ -52,7 +52,8 @@ pub(super) async fn run(
     write_all(stream, &out).await?;
 
     let mut replies = Replies { stream, buffer: Vec::new() };
-    let is_replica = replica::is_in_hello(&replies.expect_success().await?);
+    let hello_reply = replies.expect_success().await?;
+    let is_replica = replica::is_in_hello(&hello_reply);
     if url.database != 0 {
         replies.expect_success().await?;
     }
@@ -63,7 +64,9 @@ pub(super) async fn run(
 
     let cached = LoadedScripts::default();
     for script in scripts {
-        if replies.read().await? == Value::Int(1) {
+        let reply = replies.read().await?;
+        let is_cached = reply == Value::Int(1);
+        if is_cached {
             cached.add(script);
         }
     }
@@ -73,10 +76,11 @@ pub(super) async fn run(
 async fn write_all(stream: &mut Stream, mut bytes: &[u8]) -> io::Result<()> {
     let mut stream = Pin::new(stream);
     while !bytes.is_empty() {
-        match poll_fn(|context| stream.as_mut().poll_write(context, bytes)).await? {
-            0 => return Err(io::ErrorKind::WriteZero.into()),
-            count => bytes = &bytes[count..],
+        let written = poll_fn(|context| stream.as_mut().poll_write(context, bytes)).await?;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
         }
+        bytes = &bytes[written..];
     }
     poll_fn(|context| stream.as_mut().poll_flush(context)).await
 }
@@ -106,9 +110,8 @@ impl Replies<'_> {
                 return Err(invalid());
             }
 
-            if let Some((value, length)) =
-                decoder.read(&self.buffer).map_err(|Malformed| invalid())?
-            {
+            let decoded = decoder.read(&self.buffer).map_err(|Malformed| invalid())?;
+            if let Some((value, length)) = decoded {
                 self.buffer.drain(..length);
                 return Ok(value);
             }

@@ -125,7 +125,8 @@ impl<'a> SentinelClient<'a> {
         let state_query = self.send("MASTER");
         let address_query = self.send("GET-MASTER-ADDR-BY-NAME");
         let state = self.reply(state_query).await?;
-        let primary = self.primary(&self.reply(address_query).await?)?;
+        let address = self.reply(address_query).await?;
+        let primary = self.primary(&address)?;
 
         let known_phase = match known {
             Some(known) if known.primary == primary => known.phase.clone(),
@@ -261,11 +262,13 @@ impl Subscriber for EventForwarder {
 }
 
 fn text(value: &Value) -> Option<&str> {
-    std::str::from_utf8(reply::bytes(value).ok()?).ok()
+    let bytes = reply::bytes(value).ok()?;
+    std::str::from_utf8(bytes).ok()
 }
 
 fn field<'v>(instance: &'v Value, name: &str) -> Option<&'v str> {
-    let (_, value) = instance.as_map_iter()?.find(|(key, _)| text(key) == Some(name))?;
+    let mut fields = instance.as_map_iter()?;
+    let (_, value) = fields.find(|(key, _)| text(key) == Some(name))?;
     text(value)
 }
 
@@ -289,12 +292,16 @@ fn info_age(instance: &Value) -> Option<Duration> {
 }
 
 fn address_in_list(value: &Value) -> Option<Address> {
-    let [host, port] = reply::list(value).ok()? else { return None };
-    address(text(host)?, text(port)?)
+    let Ok([host, port]) = reply::list(value) else { return None };
+    let host = text(host)?;
+    let port = text(port)?;
+    address(host, port)
 }
 
 fn address_of(instance: &Value) -> Option<Address> {
-    address(field(instance, "ip")?, field(instance, "port")?)
+    let host = field(instance, "ip")?;
+    let port = field(instance, "port")?;
+    address(host, port)
 }
 
 fn address(host: &str, port: &str) -> Option<Address> {

@@ -237,7 +237,8 @@ impl Shared {
 
         let (kind, problem) = self.summarise(&kinds);
         let message = format!("{}: {problem}", self.at);
-        Some(Err(Failure { kind, message, ..error::unreachable("", &causes.join("; ")) }))
+        let cause = causes.join("; ");
+        Some(Err(Failure { kind, message, ..error::unreachable("", &cause) }))
     }
 
     /// Describes the failures of all Sentinels as one problem.

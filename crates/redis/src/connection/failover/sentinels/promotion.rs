@@ -41,13 +41,15 @@ impl Promotion {
     pub(super) fn is_refused(&mut self, info_age: Option<Duration>, now: Moment) -> bool {
         self.heard = match (self.heard, info_age) {
             (Some(heard), Some(age)) if now.saturating_since(heard) <= Self::SILENCE_MAX => {
-                Some(heard.max(now.saturating_sub(age)))
+                let reported_at = now.saturating_sub(age);
+                Some(heard.max(reported_at))
             }
             _ => None,
         };
 
         let since = *self.since.get_or_insert(now);
-        self.heard.is_some() && now.saturating_since(since) >= Self::PATIENCE
+        let is_overdue = now.saturating_since(since) >= Self::PATIENCE;
+        self.heard.is_some() && is_overdue
     }
 }
 

@@ -100,7 +100,11 @@ impl View {
     /// Records that a Sentinel could not be queried.
     pub(super) fn fail(&mut self, from: &Address, failure: Failure, now: Moment) {
         let Some(member) = self.member(from) else { return };
-        member.report.take_if(|(_, at)| now.saturating_since(*at) >= Self::REPORT_TTL);
+        if let Some((_, reported_at)) = member.report
+            && now.saturating_since(reported_at) >= Self::REPORT_TTL
+        {
+            member.report = None;
+        }
         member.failure = Some((failure, now));
         self.decide();
     }

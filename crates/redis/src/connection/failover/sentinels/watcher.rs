@@ -92,7 +92,9 @@ async fn watch(
             biased;
             Some(event) = events.recv() => {
                 promotion.restart();
-                report.phase = event.unwrap_or(report.phase);
+                if let Some(phase) = event {
+                    report.phase = phase;
+                }
                 is_due = true;
             }
             polled = poll => {
@@ -107,8 +109,12 @@ async fn watch(
 fn discover(shared: &Arc<Shared>, peers: Vec<Peer>) {
     let now = rt::boottime_now();
     for Peer { address, id } in peers {
-        let is_added =
-            shared.update(|view| view.members.len() < MEMBERS_MAX && view.add(&address, now));
+        let is_added = shared.update(|view| {
+            if view.members.len() >= MEMBERS_MAX {
+                return false;
+            }
+            view.add(&address, now)
+        });
         if is_added {
             spawn(shared, address, Some(id));
         }

@@ -62,7 +62,8 @@ impl Expected {
     pub(super) fn check(&mut self, reply: Value) -> Result<Option<Value>, Broken> {
         let is_expected = match (self, &reply) {
             (Self::Script(tag) | Self::Bundle(tag, _), _) => {
-                return tag.open(reply).map(Some).ok_or(Broken::Malformed);
+                let value = tag.open(reply).ok_or(Broken::Malformed)?;
+                return Ok(Some(value));
             }
             (Self::Marker { was_rejected }, Value::ServerError(error))
                 if !*was_rejected && matches!(error.code(), "MOVED" | "ASK" | "CLUSTERDOWN") =>

@@ -153,8 +153,9 @@ impl IoTask {
     fn dispatch(&mut self) -> Result<bool, Broken> {
         let mut answered = 0;
         while answered < Self::PORTION && self.taken < self.filled {
-            let read = self.decoder.read(&self.received[self.taken..self.filled]);
-            let Some((value, length)) = read.map_err(|Malformed| Broken::Malformed)? else {
+            let unread = &self.received[self.taken..self.filled];
+            let decoded = self.decoder.read(unread).map_err(|Malformed| Broken::Malformed)?;
+            let Some((value, length)) = decoded else {
                 self.make_room();
                 return Ok(true);
             };
@@ -165,7 +166,10 @@ impl IoTask {
                     self.subscribers.push(&kind, &data);
                     answered += 1;
                 }
-                value => answered += self.shared.deliver(value)?,
+                value => {
+                    let delivered = self.shared.deliver(value)?;
+                    answered += delivered;
+                }
             }
         }
 
@@ -221,10 +225,12 @@ impl IoTask {
     fn write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Some(writer) = &mut self.writer else { return Poll::Ready(Ok(())) };
         while self.sent < self.sending.len() {
-            match ready!(writer.poll_write(context, &self.sending[self.sent..]))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                count => self.sent += count,
+            let unsent = &self.sending[self.sent..];
+            let written = ready!(writer.poll_write(context, unsent))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
+            self.sent += written;
         }
         ready!(writer.poll_flush(context))?;
 

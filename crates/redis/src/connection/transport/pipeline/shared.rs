@@ -43,10 +43,10 @@ impl Shared {
     pub(super) fn deliver(&self, value: Value) -> Result<usize, Broken> {
         let mut state = self.state();
         // After an unsolicited reply, later ones would reach the wrong callers.
-        let slot = *state.unanswered.front().ok_or(Broken::Malformed)?;
-        let expected = &mut state.requests.get_mut(slot).ok_or(Broken::Malformed)?.expected;
-        let Some(value) = expected.check(value)? else { return Ok(0) };
-        if matches!(expected, Expected::Bundle(..)) {
+        let Some(&slot) = state.unanswered.front() else { return Err(Broken::Malformed) };
+        let request = state.requests.get_mut(slot).ok_or(Broken::Malformed)?;
+        let Some(value) = request.expected.check(value)? else { return Ok(0) };
+        if matches!(request.expected, Expected::Bundle(..)) {
             return self.deliver_bundle(state, value);
         }
 
@@ -71,7 +71,8 @@ impl Shared {
             return Err(Broken::Malformed);
         };
 
-        let mut answers = state.bundling.open(&bundle, value)?.into_iter();
+        let answers = state.bundling.open(&bundle, value)?;
+        let mut answers = answers.into_iter();
         let mut wakers = Vec::with_capacity(bundle.len());
         for single in bundle.requests() {
             match answers.next() {
