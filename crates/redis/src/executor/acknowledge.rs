@@ -142,10 +142,12 @@ impl Acknowledgement {
         let (result, acknowledged) = oneshot::channel();
         let now = clock.now();
         let incarnation = incarnation.cloned();
-        let start_by = now.saturating_add(by.saturating_since(now) / 2);
+        let time_left = by.saturating_since(now);
+        let start_by = now.saturating_add(time_left / 2);
         self.enqueue(Pending { write, key, incarnation, by, start_by, result }, clock);
 
-        let limit = by.saturating_since(now) / 8 * 7;
+        // The last eighth is left for the caller to release an unacknowledged grant.
+        let limit = time_left / 8 * 7;
         match clock.timeout_at(now.saturating_add(limit), acknowledged).await {
             Some(Ok(result)) => result,
             _ => Err(self.rounds.missing(limit, "the request timed out")),
@@ -288,11 +290,14 @@ impl Rounds {
         write: Result<Response, NoResponse>,
         within: Duration,
     ) -> Result<u64, StoreError> {
+        // The replies of `confirm.lua`.
+        const WROTE_EXISTING_KEY: i64 = 1;
+        const WROTE_ABSENT_KEY: i64 = 2;
+
         let write = write.map_err(|error| self.failed(within, error.into()))?;
         let is_written = match reply::number(&write.value) {
-            Ok(1) => true,
-            // The key was absent.
-            Ok(2) => grant.key == Key::Optional,
+            Ok(WROTE_EXISTING_KEY) => true,
+            Ok(WROTE_ABSENT_KEY) => grant.key == Key::Optional,
             _ => false,
         };
         if !is_written {
@@ -319,8 +324,9 @@ impl Rounds {
         clock: &Clock,
         by: Moment,
     ) -> Result<Response, NoResponse> {
-        let Acknowledge::Disk { replicas: replicas @ 1.. } = self.level else {
-            return self.wait(self.level, within, clock, by).await;
+        let replicas = match self.level {
+            Acknowledge::Disk { replicas } if replicas > 0 => replicas,
+            _ => return self.wait(self.level, within, clock, by).await,
         };
 
         let half = within / 2;
@@ -380,8 +386,9 @@ impl Rounds {
             Acknowledge::Replicas(count) => command.arg("WAIT").arg(u64::from(count)),
             Acknowledge::None => command.arg("WAIT").arg(0_u64),
         };
+        let millis = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
         // A timeout of zero would block forever.
-        command.arg(u64::try_from(limit.as_millis()).unwrap_or(u64::MAX).max(1));
+        command.arg(millis.max(1));
 
         let mut request = Request::command(command, Resend::Never, Order::Any);
         self.connections.execute(&mut request, clock, by).await
@@ -444,8 +451,9 @@ fn check_disks(counted: &Value, required: u8) -> Result<(), String> {
     let [primary, replicas] = reply::list(counted).unwrap_or_default() else {
         return Err("the WAITAOF reply is not a pair of counts".to_owned());
     };
-    let primary_has_synced = read_count(primary)? >= 1;
+    let primary = read_count(primary)?;
     let replicas = read_count(replicas)?;
+    let primary_has_synced = primary >= 1;
     let replicas_have_synced = replicas >= i64::from(required);
 
     if primary_has_synced && replicas_have_synced {

@@ -18,6 +18,9 @@ use crate::protocol::{
 
 static SCRIPT: Lazy<Script> = script!("looks.lua");
 
+/// The length of a UUID with its hyphens.
+const UUID_LENGTH: usize = 36;
+
 /// A sample of a key's value.
 #[derive(Debug, Default)]
 pub(super) struct Sample {
@@ -105,10 +108,13 @@ pub(super) async fn sample(executor: &Executor, key: &[u8], by: Moment) -> Optio
 }
 
 fn read(value: &Value) -> Option<Sample> {
-    let [kind, length, parts @ ..] = list(value).ok()? else { return None };
+    let Ok([kind, length, parts @ ..]) = list(value) else { return None };
+    let kind = bytes(kind).ok()?;
+    let length = number(length).ok()?;
+
     Some(Sample {
-        kind: String::from_utf8_lossy(bytes(kind).ok()?).into_owned(),
-        length: number(length).ok()?,
+        kind: String::from_utf8_lossy(kind).into_owned(),
+        length,
         parts: parts.iter().filter_map(|part| bytes(part).ok()).map(<[u8]>::to_vec).collect(),
     })
 }
@@ -118,7 +124,10 @@ fn recognise(sample: &Sample) -> Option<String> {
     match sample.kind.as_str() {
         "hash" => hash(sample),
         "zset" => sorted_set(sample),
-        "string" => string(sample.parts.first()?),
+        "string" => {
+            let value = sample.parts.first()?;
+            string(value)
+        }
         _ => None,
     }
 }
@@ -149,13 +158,13 @@ fn hash(sample: &Sample) -> Option<String> {
 /// Matches `uuid:number`, with an optional `:write` suffix.
 fn is_thread(field: &[u8]) -> bool {
     let field = field.strip_suffix(b":write").unwrap_or(field);
-    let Some((uuid, rest)) = field.split_at_checked(36) else { return false };
+    let Some((uuid, rest)) = field.split_at_checked(UUID_LENGTH) else { return false };
     let Some(number) = rest.strip_prefix(b":") else { return false };
     is_uuid(uuid) && !number.is_empty() && number.iter().all(u8::is_ascii_digit)
 }
 
 fn is_uuid(text: &[u8]) -> bool {
-    if text.len() != 36 {
+    if text.len() != UUID_LENGTH {
         return false;
     }
 
@@ -166,6 +175,9 @@ fn is_uuid(text: &[u8]) -> bool {
 }
 
 fn sorted_set(sample: &Sample) -> Option<String> {
+    const SYMFONY_TOKEN_LENGTH: usize = 44;
+    const REDISSON_PERMIT_LENGTH: usize = 16;
+
     let members = &sample.parts;
     let count = sample.length;
     if members.is_empty() {
@@ -175,13 +187,13 @@ fn sorted_set(sample: &Sample) -> Option<String> {
     if members.iter().any(|member| member == b"__write__") {
         return Some("a Symfony (5.2 or newer) write lock".to_owned());
     }
-    if members.iter().all(|member| member.len() == 44 && member.ends_with(b"=")) {
+    if members.iter().all(|member| member.len() == SYMFONY_TOKEN_LENGTH && member.ends_with(b"=")) {
         return Some(format!("a Symfony (5.2 or newer) lock held by {count} reader(s)"));
     }
     if members.iter().all(|member| is_uuid(member)) {
         return Some(format!("a semaphore in redis-semaphore's format with {count} holder(s)"));
     }
-    if members.iter().all(|member| member.len() == 16) {
+    if members.iter().all(|member| member.len() == REDISSON_PERMIT_LENGTH) {
         return Some(format!("{count} Redisson permit(s)"));
     }
     None

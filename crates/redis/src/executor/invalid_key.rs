@@ -18,7 +18,9 @@ pub(super) async fn explain(
     error: StoreError,
     by: Moment,
 ) -> StoreError {
-    if !error.source().is_some_and(|cause| cause.to_string().starts_with("WRONGTYPE ")) {
+    let is_wrong_type =
+        error.source().is_some_and(|cause| cause.to_string().starts_with("WRONGTYPE "));
+    if !is_wrong_type {
         return error;
     }
 

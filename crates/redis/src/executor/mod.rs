@@ -165,7 +165,8 @@ impl Executor {
         if !self.is_sharded() || names.len() == 0 {
             return None;
         }
-        Some(fan_out::by_slot(names.map(|name| slot_of(&self.key(name)))))
+        let slots = names.map(|name| slot_of(&self.key(name)));
+        Some(fan_out::by_slot(slots))
     }
 
     /// Executes one request before the deadline `by`.
@@ -221,8 +222,8 @@ impl Executor {
             }
         }
 
-        let groups =
-            fan_out::by_slot(whole.iter().map(|lease| slot_of(&self.key(lease.names.first()))));
+        let slots = whole.iter().map(|lease| slot_of(&self.key(lease.names.first())));
+        let groups = fan_out::by_slot(slots);
         let parts = batch.parts.get_or_init(|| {
             let mut parts = Vec::with_capacity(groups.len());
             for group in &groups {

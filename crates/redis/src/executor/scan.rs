@@ -152,7 +152,10 @@ impl Position {
         let cursor = words.next()?.parse().ok()?;
         let server = match (words.next(), words.next(), words.next()) {
             (None, ..) => None,
-            (Some(slot), Some(address), None) => Some((slot.parse().ok()?, address.into())),
+            (Some(slot), Some(address), None) => {
+                let slot = slot.parse().ok()?;
+                Some((slot, address.into()))
+            }
             _ => return None,
         };
         Some(Self { cursor, server })
@@ -164,10 +167,11 @@ fn read(value: &redis::Value) -> Result<(u64, Vec<&[u8]>), DecodeError> {
         return Err(DecodeError("a malformed SCAN result"));
     };
 
-    let digits = std::str::from_utf8(reply::bytes(cursor)?).unwrap_or_default();
+    let cursor = reply::bytes(cursor)?;
+    let digits = std::str::from_utf8(cursor).unwrap_or_default();
     let cursor = digits.parse().map_err(|_| DecodeError("a cursor that is not a number"))?;
 
-    let keys =
-        reply::list(keys)?.iter().map(reply::bytes).collect::<Result<Vec<_>, DecodeError>>()?;
+    let keys = reply::list(keys)?;
+    let keys = keys.iter().map(reply::bytes).collect::<Result<Vec<_>, DecodeError>>()?;
     Ok((cursor, keys))
 }

@@ -65,7 +65,8 @@ impl SyncPolicy {
             }
         };
 
-        let policy = match settings.as_map_iter().and_then(|mut settings| settings.next()) {
+        let first_setting = settings.as_map_iter().and_then(|mut settings| settings.next());
+        let policy = match first_setting {
             Some((_name, value)) => reply::bytes(value).ok(),
             None => None,
         };

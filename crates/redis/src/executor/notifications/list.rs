@@ -110,9 +110,9 @@ impl Listening {
                 continue;
             }
 
-            let first = lock(&registry).notify(self.session, &self.list.list, b"");
+            let waiters = lock(&registry).notify(self.session, &self.list.list, b"");
             drop(registry);
-            for (sink, token) in first {
+            for (sink, token) in waiters {
                 sink.wake(Wakeup::Turn(token));
             }
 
@@ -145,8 +145,8 @@ impl Listening {
         request.route = self.list.route.clone();
         let by = self.clock.now().saturating_add(within);
         // The mapping is needed only for native wakeup channels.
-        let none = KeyMapping::After(Vec::new());
-        let response = self.servers.execute(&mut request, &none, &self.clock, by).await?;
+        let no_mapping = KeyMapping::After(Vec::new());
+        let response = self.servers.execute(&mut request, &no_mapping, &self.clock, by).await?;
         Ok(response.value)
     }
 

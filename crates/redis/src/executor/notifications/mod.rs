@@ -136,7 +136,7 @@ pub(crate) async fn acquire<F>(
 where
     F: Future<Output = StoreResult<Acquired>>,
 {
-    let Some((listener, place)) = request.listener.zip(request.place) else {
+    let (Some(listener), Some(place)) = (request.listener, request.place) else {
         return execute().await;
     };
 
@@ -199,7 +199,8 @@ impl Notifications {
         names: &[(Vec<u8>, Vec<Source>)],
         by: Moment,
     ) -> bool {
-        let patience = TURN_WITHIN.min(by.saturating_since(executor.clock.now()) / 2);
+        let time_left = by.saturating_since(executor.clock.now());
+        let patience = TURN_WITHIN.min(time_left / 2);
         let Some(_guard) = rt::timeout(patience, self.subscribing.lock()).await else {
             return false;
         };
@@ -309,8 +310,8 @@ struct OnChannel {
 impl Subscriber for OnChannel {
     fn on_message(&self, message: &[u8]) {
         let Some(registry) = self.registry.upgrade() else { return };
-        let first = lock(&registry).notify(self.session, &self.channel, message);
-        for (sink, token) in first {
+        let waiters = lock(&registry).notify(self.session, &self.channel, message);
+        for (sink, token) in waiters {
             sink.wake(fencelock_core::Wakeup::Turn(token));
         }
     }

@@ -45,7 +45,8 @@ impl Session {
             return None;
         }
 
-        match &self.waiting.get(key)?[..] {
+        let waiting = self.waiting.get(key)?;
+        match waiting.as_slice() {
             [(_, first), next, ..] if first == token => self.recipient(next),
             _ => None,
         }
@@ -201,7 +202,9 @@ impl Registry {
     }
 
     fn first(&self, session: u64, key: &Key) -> Option<(ListenerId, Token)> {
-        self.sessions.get(&session)?.waiting.get(key)?.first().copied()
+        let state = self.sessions.get(&session)?;
+        let waiting = state.waiting.get(key)?;
+        waiting.first().copied()
     }
 
     /// Removes a waiter. Returns the waiters that inherit a notification which it did not use.
