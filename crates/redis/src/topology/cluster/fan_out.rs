@@ -32,8 +32,8 @@ where
 {
     let count = groups.iter().map(Vec::len).sum();
     let mut answers: Vec<Option<A>> = vec![None; count];
-    let mut last: Option<Reply<()>> = None;
-    let mut failed: Option<StoreError> = None;
+    let mut last_reply: Option<Reply<()>> = None;
+    let mut first_error: Option<StoreError> = None;
 
     let mut asked = stream::iter((0..groups.len()).map(&send)).buffered(AT_ONCE);
     let mut number = 0;
@@ -50,26 +50,32 @@ where
                 let mut seen = Reply::new(()).with_incarnation(reply.incarnation);
                 seen.at = reply.at;
                 seen.started = reply.started;
-                last = Some(seen);
+                last_reply = Some(seen);
             }
             Err(error) if missing.is_none() => return Err(error),
-            Err(error) => failed = failed.or(Some(error)),
+            Err(error) => {
+                if first_error.is_none() {
+                    first_error = Some(error);
+                }
+            }
         }
     }
 
-    let Some(last) = last else {
-        return match failed {
+    let Some(last_reply) = last_reply else {
+        return match first_error {
             Some(error) => Err(error),
             None => Ok(Reply::new(Vec::new())),
         };
     };
 
-    let filled: Option<Vec<A>> =
-        answers.into_iter().map(|response| response.or_else(|| missing.cloned())).collect();
-    match filled {
-        Some(answers) => Ok(last.map(|()| answers)),
-        None => Err(StoreError::unknown("a server returned fewer results than requested")),
+    let mut filled = Vec::with_capacity(answers.len());
+    for answer in answers {
+        let Some(answer) = answer.or_else(|| missing.cloned()) else {
+            return Err(StoreError::unknown("a server returned fewer results than requested"));
+        };
+        filled.push(answer);
     }
+    Ok(last_reply.map(|()| filled))
 }
 
 #[cfg(test)]

@@ -216,7 +216,8 @@ impl Subscriber for Once {
     }
 
     fn broken(&self) {
-        if !self.was_broken.swap(true, Ordering::AcqRel) {
+        let was_broken = self.was_broken.swap(true, Ordering::AcqRel);
+        if !was_broken {
             self.subscriber.broken();
         }
     }

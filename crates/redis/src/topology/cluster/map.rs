@@ -61,9 +61,13 @@ impl SlotMap {
     /// Records a node, given as its preferred endpoint, port, ID and other endpoints.
     fn add_member(&mut self, node: &Value, asked: &str) -> Result<Address, DecodeError> {
         let [host, port, rest @ ..] = list(node)? else { return Err(INVALID) };
-        let port = u16::try_from(number(port)?).map_err(|_| INVALID)?;
+        let port = number(port)?;
+        let port = u16::try_from(port).map_err(|_| INVALID)?;
         let host = if *host == Value::Nil { String::new() } else { text(host)? };
-        let others = rest.get(1).map(other_hosts).unwrap_or_default();
+        let others = match rest {
+            [_id, endpoints, ..] => other_hosts(endpoints),
+            _ => Vec::new(),
+        };
 
         // `?` marks a node that lacks the preferred kind of endpoint.
         let usable_host = match others.first() {
@@ -141,11 +145,13 @@ fn other_hosts(endpoints: &Value) -> Vec<String> {
 }
 
 fn text(value: &Value) -> Result<String, DecodeError> {
-    Ok(String::from_utf8_lossy(bytes(value)?).into_owned())
+    let raw = bytes(value)?;
+    Ok(String::from_utf8_lossy(raw).into_owned())
 }
 
 fn slot(value: &Value) -> Result<usize, DecodeError> {
-    match usize::try_from(number(value)?) {
+    let slot = number(value)?;
+    match usize::try_from(slot) {
         Ok(slot) if slot < usize::from(SLOTS) => Ok(slot),
         _ => Err(DecodeError("an invalid slot number")),
     }

@@ -65,10 +65,16 @@ impl Shared {
 /// Returns the IP address to which the replying node is migrating `slot`, from `CLUSTER NODES`.
 fn target_host(nodes: &str, slot: u16) -> Option<&str> {
     let marker = format!("[{slot}->-");
-    let id =
-        nodes.split_whitespace().find_map(|word| word.strip_prefix(&marker)?.strip_suffix(']'))?;
+    let id = nodes.split_whitespace().find_map(|word| {
+        let after_marker = word.strip_prefix(&marker)?;
+        after_marker.strip_suffix(']')
+    })?;
 
-    let endpoint = nodes.lines().find_map(|line| line.strip_prefix(id)?.split(' ').nth(1))?;
+    // A node's line starts with its ID and its endpoint.
+    let endpoint = nodes.lines().find_map(|line| {
+        let after_id = line.strip_prefix(id)?;
+        after_id.split(' ').nth(1)
+    })?;
     let (address, _bus_port) = endpoint.split_once('@')?;
     let (host, _port) = address.rsplit_once(':')?;
     Some(host)

@@ -89,9 +89,10 @@ impl Cluster {
         seeds: &[(String, u16)],
         scripts: &[&'static Script],
     ) -> Result<Self, StoreError> {
+        let nodes = Nodes::new(url, seeds, scripts)?;
         let shared = Shared {
             at: url.to_string(),
-            nodes: Nodes::new(url, seeds, scripts)?,
+            nodes,
             map: RwLock::new(SlotMap::empty()),
             is_known: AtomicBool::new(false),
             closed: AtomicBool::new(false),
@@ -226,7 +227,8 @@ impl Cluster {
             let pause = if must_pause { attempt.pause(rt::chance()) } else { Duration::ZERO };
             let next = clock.now().saturating_add(pause);
             if next >= by {
-                return Err(attempt.end(error::migrating(failure, self.at())).into());
+                let failure = error::migrating(failure, self.at());
+                return Err(attempt.end(failure).into());
             }
             clock.sleep_until(next).await;
         }

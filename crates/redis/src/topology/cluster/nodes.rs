@@ -80,10 +80,8 @@ impl Nodes {
             return Err(error::closed(&self.url.to_string()).into());
         }
 
-        let node = Arc::new(Node {
-            address: Arc::clone(address),
-            connections: Pool::for_cluster_node(&self.url(address), &self.scripts)?,
-        });
+        let connections = Pool::for_cluster_node(&self.url(address), &self.scripts)?;
+        let node = Arc::new(Node { address: Arc::clone(address), connections });
         known.nodes.insert(Arc::clone(address), Arc::clone(&node));
         Ok(node)
     }
@@ -128,12 +126,17 @@ impl Nodes {
         let all: BTreeSet<_> = known.nodes.keys().chain(&known.members).cloned().collect();
         let mut all = Vec::from_iter(all);
 
-        let turn = usize::try_from(turn).unwrap_or_default() % all.len().max(1);
-        all.rotate_left(turn);
+        let turn = usize::try_from(turn).unwrap_or_default();
+        let start = turn.checked_rem(all.len()).unwrap_or(0);
+        all.rotate_left(start);
         all.sort_by_key(|address| {
-            let is_first = Some(address) == first;
-            let is_in_use = known.nodes.contains_key(address);
-            (!is_first, !is_in_use)
+            if Some(address) == first {
+                0
+            } else if known.nodes.contains_key(address) {
+                1
+            } else {
+                2
+            }
         });
         all
     }

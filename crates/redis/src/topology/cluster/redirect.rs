@@ -29,19 +29,28 @@ impl Redirect {
         let slot = words.next().and_then(|word| word.parse().ok());
         let to = words.next().and_then(|word| {
             let (host, port) = word.trim_end().rsplit_once(':')?;
-            Some((host, port.parse().ok()?))
+            let port = port.parse().ok()?;
+            Some((host, port))
         });
 
         match code {
-            "MOVED" => match (slot?, to?) {
-                // The slot map has the node's other endpoints.
-                (_, ("?", _)) => Some(Self::Lost),
-                (slot, (host, port)) => Some(Self::Moved(slot, address(host, port, asked))),
-            },
-            "ASK" => match (slot?, to?) {
-                (slot, ("?", port)) => Some(Self::AskUnnamed { slot, port }),
-                (_, (host, port)) => Some(Self::Ask(address(host, port, asked))),
-            },
+            "MOVED" => {
+                let slot = slot?;
+                let (host, port) = to?;
+                if host == "?" {
+                    // The slot map has the node's other endpoints.
+                    return Some(Self::Lost);
+                }
+                Some(Self::Moved(slot, address(host, port, asked)))
+            }
+            "ASK" => {
+                let slot = slot?;
+                let (host, port) = to?;
+                if host == "?" {
+                    return Some(Self::AskUnnamed { slot, port });
+                }
+                Some(Self::Ask(address(host, port, asked)))
+            }
             "TRYAGAIN" | "LOADING" => Some(Self::Pause),
             "CLUSTERDOWN" | "MASTERDOWN" | "READONLY" => Some(Self::Lost),
             // This is the right node, so a new map would not help.

@@ -50,7 +50,7 @@ impl Shared {
     /// Fetches the first map. If no node supplies one, returns the last error, or a pending one
     /// while a seed's first DNS lookup is running.
     pub(super) async fn load(&self, clock: &Clock, by: Moment) -> Result<(), StoreError> {
-        let mut last = None;
+        let mut last_error = None;
         let seeds = self.nodes.candidates(None, rt::chance());
         for node in &seeds {
             match self.slots_of(node, clock, by).await {
@@ -58,7 +58,7 @@ impl Shared {
                     self.learn(map);
                     return Ok(());
                 }
-                Err(error) => last = Some(error),
+                Err(error) => last_error = Some(error),
             }
             if clock.now() >= by {
                 break;
@@ -68,7 +68,7 @@ impl Shared {
         if let Some(pending) = self.look_up(seeds) {
             return Err(pending);
         }
-        Err(last.unwrap_or_else(|| error::overdue(&self.at, false)))
+        Err(last_error.unwrap_or_else(|| error::overdue(&self.at, false)))
     }
 
     /// Looks up all primaries, and returns whether a first lookup is running.
@@ -107,7 +107,10 @@ impl Shared {
         }
 
         let mut candidates = self.nodes.candidates(first, rt::chance());
-        candidates.sort_by_key(|node| Some(node) == failed);
+        if let Some(index) = candidates.iter().position(|node| Some(node) == failed) {
+            let last_resort = candidates.remove(index);
+            candidates.push(last_resort);
+        }
 
         for node in candidates {
             match Box::pin(self.slots_of(&node, clock, by)).await {
