@@ -108,7 +108,8 @@ impl Acknowledged<'_> {
         // A waiter that finds the lock free gets its whole TTL instead of a claim.
         let granted = if grant.remaining > claim { request.ttl.as_duration() } else { claim };
         let elapsed = granted.saturating_sub(grant.remaining);
-        (claim / 3 * 2).saturating_sub(elapsed)
+        let usable_claim = claim / 3 * 2;
+        usable_claim.saturating_sub(elapsed)
     }
 
     /// Renews leases, with one acknowledgement for the whole batch. An unacknowledged renewal is

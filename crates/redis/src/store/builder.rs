@@ -268,7 +268,8 @@ impl RedisStoreBuilder {
         let is_strict =
             guard.as_ref().is_some_and(|guard| guard.form == restart_guard::Form::Scripts);
         let connections = Topology::new(&self.url, guard, &ops.large_scripts(is_strict))?;
-        let acknowledgement = acknowledgement(&self.url)?.map(Arc::new);
+        let acknowledgement = acknowledgement(&self.url)?;
+        let acknowledgement = acknowledgement.map(Arc::new);
 
         let acl_unchecked = self.url.has_password().into();
         let url = Arc::new(self.url.clone());
