@@ -171,11 +171,14 @@ impl AcrossSlots {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        match acquire(self.parts()?).await {
+        let parts = self.parts()?;
+        match acquire(parts).await {
             Err(error) if error.kind() == ErrorKind::CrossSlot => {}
             result => return result,
         }
-        acquire(self.parts()?).await
+
+        let parts = self.parts()?;
+        acquire(parts).await
     }
 
     /// Returns one mutex per part, in acquisition order.
@@ -189,7 +192,8 @@ impl AcrossSlots {
             context.store.parts(&names).into_iter().map(|names| self.part(names)).collect();
 
         let capabilities = context.store.capabilities();
-        if parts.len() > 1 && capabilities.fencing && !capabilities.writes_fences {
+        let needs_common_token = parts.len() > 1 && capabilities.fencing;
+        if needs_common_token && !capabilities.writes_fences {
             let what = "this dialect cannot issue one fencing token for names in several slots";
             let error = Error::new(ErrorKind::Unsupported, what);
             return Err(error.with_lock(&names, &context.display));

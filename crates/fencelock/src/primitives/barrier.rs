@@ -96,8 +96,8 @@ impl Barrier {
 
         // Waiters receive half the TTL, and the last party all of it. The store repeats that if its
         // first reply is lost.
-        let granted = guard.cell().remaining_at_grant();
-        let is_leader = granted > plan.ttl().as_duration() / 2;
+        let granted_ttl = guard.cell().remaining_at_grant();
+        let is_leader = granted_ttl > plan.ttl().as_duration() / 2;
         Ok(BarrierWaitResult { number: guard.fencing_token().map(u64::from), is_leader })
     }
 

@@ -78,7 +78,9 @@ impl Client {
         N: TryInto<LockName>,
         N::Error: fmt::Display,
     {
-        Reentrant::new(self.mutex(name), Owner::new(owner).map_err(|error| error.to_string()))
+        let base = self.mutex(name);
+        let owner = Owner::new(owner).map_err(|error| error.to_string());
+        Reentrant::new(base, owner)
     }
 
     /// Creates a latch that opens after `count` steps. The arguments are validated on first use.

@@ -220,12 +220,12 @@ impl Latch {
         let name = plan.names().first();
         let named = |error: Error| error.with_lock(plan.names(), &mutex.context().display);
         let foreign = |kind: &ForeignKind| named(Error::foreign(name, kind, plan.mode()));
-        let is_set_up = mutex.context().store.capabilities().modes.latch_set_up;
+        let needs_set_up = mutex.context().store.capabilities().modes.latch_set_up;
 
         let holder = match mutex.client().inspect(name.clone()).await? {
             Inspection::Held(holder) => holder,
             Inspection::Foreign(kind) => return Err(foreign(&kind)),
-            Inspection::Free { .. } if is_set_up => return Ok(0),
+            Inspection::Free { .. } if needs_set_up => return Ok(0),
             Inspection::Free { .. } => return Ok(self.count),
         };
         if holder.kind != Kind::Latch {
@@ -234,9 +234,10 @@ impl Latch {
         }
 
         let sharing = holder.sharing.unwrap_or_default();
-        if is_set_up {
+        if needs_set_up {
             // This dialect does not store the original count.
-            return Ok(sharing.limit.unwrap_or_default().saturating_sub(sharing.used));
+            let limit = sharing.limit.unwrap_or_default();
+            return Ok(limit.saturating_sub(sharing.used));
         }
 
         if let Some(kept) = sharing.limit

@@ -115,7 +115,8 @@ impl Reentrant {
     /// # Ok(()) }
     /// ```
     pub async fn try_lock(&self) -> Result<Attempt<ReentrantGuard>, Error> {
-        Ok(self.mutex().try_lock().await?.map(ReentrantGuard::new))
+        let attempt = self.mutex().try_lock().await?;
+        Ok(attempt.map(ReentrantGuard::new))
     }
 
     /// Joins the store's wait queue. See [`Mutex::enqueue`].

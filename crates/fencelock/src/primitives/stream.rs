@@ -265,7 +265,7 @@ struct Streamed<Fut, T> {
     run: Option<Pin<Box<Fut>>>,
     slot: Slot<T>,
     /// An error to yield after the last item.
-    last: Option<Error>,
+    final_error: Option<Error>,
 }
 
 impl<Fut, T> Streamed<Fut, T>
@@ -275,7 +275,7 @@ where
     fn new(run: impl FnOnce(Slot<T>) -> Fut) -> Self {
         let slot = Slot(Arc::new(Locked::new(None)));
         let run = Box::pin(run(slot.clone()));
-        Self { run: Some(run), slot, last: None }
+        Self { run: Some(run), slot, final_error: None }
     }
 }
 
@@ -288,7 +288,7 @@ where
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
         let Some(mut run) = this.run.take() else {
-            return Poll::Ready(this.last.take().map(Err));
+            return Poll::Ready(this.final_error.take().map(Err));
         };
 
         let Poll::Ready(ended) = run.as_mut().poll(cx) else {
@@ -302,7 +302,7 @@ where
         // Yield a final item before any error from the release.
         let error = ended.err();
         if let Some(item) = this.slot.take() {
-            this.last = error;
+            this.final_error = error;
             return Poll::Ready(Some(Ok(item)));
         }
         Poll::Ready(error.map(Err))

@@ -114,7 +114,8 @@ impl Composite {
     /// # Ok(()) }
     /// ```
     pub async fn lock(&self) -> Result<CompositeGuard, Error> {
-        let taken = lock_all(self.mutexes()?, self.wait).await?;
+        let mutexes = self.mutexes()?;
+        let taken = lock_all(mutexes, self.wait).await?;
         CompositeGuard::of(taken)
     }
 
@@ -140,7 +141,8 @@ impl Composite {
     /// # Ok(()) }
     /// ```
     pub async fn try_lock(&self) -> Result<Attempt<CompositeGuard>, Error> {
-        match try_lock_all(self.mutexes()?).await? {
+        let mutexes = self.mutexes()?;
+        match try_lock_all(mutexes).await? {
             Attempt::Granted(taken) => CompositeGuard::of(taken).map(Attempt::Granted),
             Attempt::Busy(busy) => Ok(Attempt::Busy(busy)),
         }

@@ -115,7 +115,8 @@ impl<T> Term<T> {
     /// Returns the result of the loop, or `None` if the candidate should campaign again.
     pub(crate) fn result(self) -> Option<Result<T, Error>> {
         match self.flow {
-            Ok(flow) => flow.break_value().map(Ok),
+            Ok(ControlFlow::Break(output)) => Some(Ok(output)),
+            Ok(ControlFlow::Continue(())) => None,
             // The finished work may have overlapped another leader, so let the caller decide.
             Err(error) if self.broke => Some(Err(error)),
             Err(lost) => {

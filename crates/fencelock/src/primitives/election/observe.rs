@@ -107,7 +107,10 @@ type Item = Result<Observed, Error>;
 
 impl Observation {
     pub(super) fn new(client: Client, names: &Result<Names, String>) -> Self {
-        let name = names.as_ref().map(|names| names.first().clone()).map_err(Clone::clone);
+        let name = match names {
+            Ok(names) => Ok(names.first().clone()),
+            Err(what) => Err(what.clone()),
+        };
         let poller = Poller {
             client,
             name,
@@ -315,7 +318,8 @@ fn is_final(error: &Error) -> bool {
 
 /// Doubles the delay with each consecutive failure.
 fn failure_pause(interval: Duration, failures: u32) -> Duration {
-    let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
+    let doublings = failures.saturating_sub(1);
+    let factor = 2_u32.saturating_pow(doublings);
     let longest = LONGEST_FAILURE_PAUSE.max(interval);
     interval.saturating_mul(factor).min(longest)
 }
@@ -323,7 +327,8 @@ fn failure_pause(interval: Duration, failures: u32) -> Duration {
 /// Returns `pause` minus jitter, or a delay until just after the lease ends if that is shorter.
 fn next_poll_delay(pause: Duration, lease_end: Option<Duration>, chance: u32) -> Duration {
     let share = f64::from(chance) / f64::from(u32::MAX);
-    let jitter = (pause / 8).mul_f64(share);
+    let max_jitter = pause / 8;
+    let jitter = max_jitter.mul_f64(share);
     let mut delay = pause.saturating_sub(jitter);
 
     if let Some(left) = lease_end {

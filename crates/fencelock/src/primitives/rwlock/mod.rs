@@ -138,7 +138,8 @@ impl RwLock {
     /// # Ok(()) }
     /// ```
     pub async fn try_read(&self) -> Result<Attempt<ReadGuard>, Error> {
-        Ok(self.reader().try_lock().await?.map(ReadGuard::new))
+        let attempt = self.reader().try_lock().await?;
+        Ok(attempt.map(ReadGuard::new))
     }
 
     /// Acquires the exclusive write lock, waiting for all readers and writers.
@@ -189,7 +190,8 @@ impl RwLock {
     /// # Ok(()) }
     /// ```
     pub async fn try_write(&self) -> Result<Attempt<WriteGuard>, Error> {
-        Ok(self.writer().try_lock().await?.map(WriteGuard::new))
+        let attempt = self.writer().try_lock().await?;
+        Ok(attempt.map(WriteGuard::new))
     }
 
     /// Joins the store's wait queue as a reader. See [`Mutex::enqueue`].
