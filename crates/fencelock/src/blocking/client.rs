@@ -45,7 +45,8 @@ pub fn connect(url: impl AsRef<str>) -> Result<Client, Error> {
 /// Same as [`connect`].
 #[cfg(feature = "quorum")]
 pub fn connect_quorum(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Client, Error> {
-    Client::new(crate::client::Client::quorum_builder(urls).build()?)
+    let client = crate::client::Client::quorum_builder(urls).build()?;
+    Client::new(client)
 }
 
 impl ClientBuilder {
