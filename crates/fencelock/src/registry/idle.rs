@@ -55,8 +55,10 @@ impl<T> Idle<T> {
     /// Returns an ID for a new eviction task on first use, or if the last one ended with its
     /// runtime.
     pub(super) fn start_sweeper(&mut self, now: Moment, every: Duration) -> Option<u64> {
-        let missed = every.saturating_mul(2);
-        if self.last_sweep.is_some_and(|last_sweep| now.saturating_since(last_sweep) < missed) {
+        let overdue_after = every.saturating_mul(2);
+        if let Some(last_sweep) = self.last_sweep
+            && now.saturating_since(last_sweep) < overdue_after
+        {
             return None;
         }
 
