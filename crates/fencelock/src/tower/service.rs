@@ -59,7 +59,10 @@ where
         };
         let name = match name.try_into() {
             Ok(name) => name,
-            Err(why) => return Box::pin(ready(Err(LockError::Name(why.to_string())))),
+            Err(why) => {
+                let error = LockError::Name(why.to_string());
+                return Box::pin(ready(Err(error)));
+            }
         };
 
         let mutex = self.layer.mutex(name);
