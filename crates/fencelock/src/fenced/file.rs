@@ -120,7 +120,8 @@ impl FencedFile {
     /// Same as [`FencedFile::write`].
     pub fn highest(&self) -> Result<Option<FencingToken>, FileError> {
         let reading = |source| self.error("reading its fence file", source);
-        let Some(text) = content_of(&self.beside(".fence")).map_err(reading)? else {
+        let content = content_of(&self.beside(".fence")).map_err(reading)?;
+        let Some(text) = content else {
             return Ok(None);
         };
 
@@ -236,7 +237,11 @@ fn sync_folder(path: &Path) -> io::Result<()> {
     };
 
     // Windows cannot open a directory this way, and does not need to.
-    if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }
+    if cfg!(unix) {
+        let directory = File::open(folder)?;
+        directory.sync_all()?;
+    }
+    Ok(())
 }
 
 /// An error from accessing a [`FencedFile`]. A write may or may not have happened; retry with the

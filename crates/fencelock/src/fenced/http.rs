@@ -97,8 +97,10 @@ where
     I: IntoIterator,
     I::Item: AsRef<[u8]>,
 {
+    const CONFLICT: u16 = 409;
+
     let highest = token(values).ok()?;
-    let is_rejection = matches!(status, STALE | 409);
+    let is_rejection = matches!(status, STALE | CONFLICT);
     if is_rejection && highest > sent { Some(highest) } else { None }
 }
 

@@ -184,5 +184,6 @@ pub fn from_digits(text: &[u8]) -> Option<FencingToken> {
     if text.len() != FencingToken::DIGITS {
         return None;
     }
-    std::str::from_utf8(text).ok()?.parse().ok()
+    let digits = std::str::from_utf8(text).ok()?;
+    digits.parse().ok()
 }

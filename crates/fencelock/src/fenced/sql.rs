@@ -123,5 +123,7 @@ pub fn number(token: FencingToken) -> i64 {
 ///
 /// Fails if the number is out of range.
 pub fn from_number(number: i64) -> Result<FencingToken, FencingTokenError> {
-    FencingToken::new(u64::try_from(number).unwrap_or(0))
+    // A negative number fails in the same way as zero.
+    let unsigned = u64::try_from(number).unwrap_or(0);
+    FencingToken::new(unsigned)
 }

@@ -184,8 +184,9 @@ pub fn fields<B: AsRef<[u8]>>(
         return Ok(Checked::Stale { highest });
     }
 
-    let (pairs, rest) = reply[1..].as_chunks::<2>();
-    if !rest.is_empty() {
+    let after_token = &reply[1..];
+    let (pairs, unpaired) = after_token.as_chunks::<2>();
+    if !unpaired.is_empty() {
         return Err(ReplyError { token });
     }
 
