@@ -88,9 +88,10 @@ impl Blocks {
             None => self.end_unrecognised(py, task)?,
         };
 
+        let Ending(returned, ..) = &ending;
         let ended = locked(&self.0).take_ended();
         for block in ended {
-            let is_returned = ending.0.as_ref().is_some_and(|guard| guard.is(&block.guard));
+            let is_returned = returned.as_ref().is_some_and(|guard| guard.is(&block.guard));
             if !is_returned {
                 drop(block.lease().release());
             }
@@ -139,11 +140,14 @@ impl State {
 
     /// Finds a block of the exiting scope, preferring one with the same wrapper.
     fn find_by_scope(&self, exit: &Site) -> Option<usize> {
-        let in_scope =
-            self.open.iter().enumerate().filter(|(_, block)| block.site.shares_scope(exit));
-        // Of equal blocks, this picks the newest.
-        let (index, _) = in_scope.max_by_key(|(_, block)| block.site.shares_wrapper(exit))?;
-        Some(index)
+        let is_in_scope = |block: &Block| block.site.shares_scope(exit);
+
+        // Of equal blocks, `rposition` picks the newest.
+        let with_same_wrapper = self
+            .open
+            .iter()
+            .rposition(|block| is_in_scope(block) && block.site.shares_wrapper(exit));
+        with_same_wrapper.or_else(|| self.open.iter().rposition(is_in_scope))
     }
 
     /// Finds the only block without a scope that the exiting wrapper entered.
@@ -205,8 +209,7 @@ impl State {
         }
 
         // The caller's own block has probably ended, so it must be free to start another.
-        let owned = self.counted().filter(|block| block.is_owned_by(owner));
-        let own = owned.max_by_key(|block| block.is_anonymous());
+        let own = self.likeliest_block_of(owner);
         if let Some(block) = own {
             block.lease().end_block();
         }
@@ -223,6 +226,13 @@ impl State {
         let lost = self.counted().find(|block| block.is_lost());
         let lost_guard = lost.map(|block| block.guard.clone_ref(py));
         Some(Ending(guard, is_last, lost_guard))
+    }
+
+    /// Returns the newest counted block of `owner`, preferring an anonymous one.
+    fn likeliest_block_of(&self, owner: Owner) -> Option<&Block> {
+        let anonymous =
+            self.counted().rfind(|block| block.is_owned_by(owner) && block.is_anonymous());
+        anonymous.or_else(|| self.counted().rfind(|block| block.is_owned_by(owner)))
     }
 
     /// Warns that a release is delayed, unless this lock has done so before.

@@ -243,10 +243,11 @@ impl Client {
 
         Operation::new(py, inspect, |py, (seen, name)| {
             let state = seen.map_err(|failure| error::convert(py, &failure))?;
-            match inspection::held(py, &name, &state)? {
-                Some(holder) => inspection::holder(py, holder)?.into_py_any(py),
-                None => Ok(py.None()),
-            }
+            let Some(holder) = inspection::held(py, &name, &state)? else {
+                return Ok(py.None());
+            };
+            let fields = inspection::holder(py, holder)?;
+            fields.into_py_any(py)
         })
     }
 
@@ -264,7 +265,8 @@ impl Client {
 
         Operation::new(py, read, |py, (seen, name)| {
             let details = seen.map_err(|failure| error::convert(py, &failure))?;
-            inspection::details(py, &name, &details)?.into_py_any(py)
+            let fields = inspection::details(py, &name, &details)?;
+            fields.into_py_any(py)
         })
     }
 

@@ -34,7 +34,9 @@ pub(crate) fn guarded<T>(
     call: impl FnOnce() -> PyResult<T>,
 ) -> PyResult<Option<T>> {
     let exit = &Process::current(py).exit;
-    if exit.thread.get().is_some_and(|exiting| *exiting != thread::current().id()) {
+    if let Some(exiting_thread) = exit.thread.get()
+        && *exiting_thread != thread::current().id()
+    {
         return Ok(None);
     }
 

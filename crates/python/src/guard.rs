@@ -143,7 +143,8 @@ impl Guard {
         _value: &Bound<'_, PyAny>,
         _traceback: &Bound<'_, PyAny>,
     ) -> PyResult<()> {
-        self.exit(kind.py(), !kind.is_none())
+        let is_failing = !kind.is_none();
+        self.exit(kind.py(), is_failing)
     }
 
     fn __repr__(&self) -> String {
@@ -154,7 +155,8 @@ impl Guard {
 
     #[pyo3(name = "_enter")]
     fn enter(&self, py: Python<'_>, task: Option<usize>) -> PyResult<()> {
-        self.begin_block(py, Owner::of_block(py, task)?)
+        let owner = Owner::of_block(py, task)?;
+        self.begin_block(py, owner)
     }
 
     /// Records that the block has raised an exception.

@@ -39,12 +39,19 @@ pub(crate) fn details<'py>(
         _ => details.shares.iter().collect(),
     };
 
-    let holders = views.into_iter().map(|view| holder(py, view));
-    let waiters = details.waiters.iter().map(|view| waiter(py, view));
+    let mut holders = Vec::new();
+    for view in views {
+        holders.push(holder(py, view)?);
+    }
+
+    let mut waiters = Vec::new();
+    for view in &details.waiters {
+        waiters.push(waiter(py, view)?);
+    }
 
     let fields = PyDict::new(py);
-    fields.set_item("holders", holders.collect::<PyResult<Vec<_>>>()?)?;
-    fields.set_item("waiters", waiters.collect::<PyResult<Vec<_>>>()?)?;
+    fields.set_item("holders", holders)?;
+    fields.set_item("waiters", waiters)?;
     fields.set_item("waiting", details.waiting)?;
     fields.set_item("limit", details.limit)?;
     Ok(fields)

@@ -90,8 +90,11 @@ impl Lock {
         options: &Bound<'_, PyAny>,
     ) -> PyResult<Self> {
         let mut names = vec![parse_name(name)?];
-        for name in options.getattr(intern!(name.py(), "more_names"))?.try_iter()? {
-            names.push(parse_name(&name?)?);
+        let more_names = options.getattr(intern!(name.py(), "more_names"))?;
+        for item in more_names.try_iter()? {
+            let item = item?;
+            let name = parse_name(&item)?;
+            names.push(name);
         }
 
         let options: Options = options.extract()?;
@@ -102,14 +105,16 @@ impl Lock {
 
     /// Waits for the lock and returns its guard. Raises `Busy` if the wait limit expires.
     fn acquire(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
-        Self::start_acquire(this, false, None)?.block(this.py())
+        let operation = Self::start_acquire(this, false, None)?;
+        operation.block(this.py())
     }
 
     /// Makes one attempt. Returns the guard, or `None` if the lock is busy.
     ///
     /// Keep the guard: `if lock.try_acquire():` discards it, which releases the lock at once.
     fn try_acquire(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
-        Self::start_acquire(this, true, None)?.block(this.py())
+        let operation = Self::start_acquire(this, true, None)?;
+        operation.block(this.py())
     }
 
     fn __enter__<'py>(this: &Bound<'py, Self>) -> PyResult<Bound<'py, Guard>> {
@@ -117,7 +122,8 @@ impl Lock {
         let site = Site::of_enter(py, 0)?;
         let owner = Owner::of_block(py, None)?;
 
-        let guard = Self::acquire(this)?.into_bound(py).cast_into::<Guard>()?;
+        let acquired = Self::acquire(this)?;
+        let guard = acquired.into_bound(py).cast_into::<Guard>()?;
         guard.get().begin_block(py, owner)?;
 
         // Python 3.14 raises a pending exception after this returns but before the block starts,
@@ -141,7 +147,10 @@ impl Lock {
     ) -> PyResult<()> {
         let py = kind.py();
         let is_failing = !kind.is_none();
-        let Ending(guard, may_release, lost) = self.blocks.pop(py, &Site::of_exit(py, 0)?, None)?;
+        let Ending(guard, may_release, lost) = {
+            let site = Site::of_exit(py, 0)?;
+            self.blocks.pop(py, &site, None)?
+        };
 
         if let Some(guard) = guard
             && may_release

@@ -100,8 +100,11 @@ impl Log {
 pub(crate) fn flush(py: Python<'_>) -> PyResult<()> {
     let log = &Process::current(py).log;
     loop {
-        let emitted = exit::guarded(py, || emit_next(py, log))?;
-        if emitted != Some(true) {
+        let Some(has_emitted) = exit::guarded(py, || emit_next(py, log))? else {
+            // Another thread is ending the interpreter.
+            return Ok(());
+        };
+        if !has_emitted {
             return Ok(());
         }
     }

@@ -76,7 +76,9 @@ pub(crate) struct Owner {
 
 impl Owner {
     fn current(py: Python<'_>, task: Option<usize>) -> PyResult<Self> {
-        Ok(Self { thread: thread::current().id(), greenlet: gevent::greenlet(py)?, task })
+        let thread = thread::current().id();
+        let greenlet = gevent::greenlet(py)?;
+        Ok(Self { thread, greenlet, task })
     }
 
     /// Returns the owner of a block. A synchronous block in a coroutine belongs to its task.
@@ -142,7 +144,10 @@ pub(crate) fn enter(py: Python<'_>, lease: &Arc<Lease>, owner: Owner) -> PyResul
         OF_TASKS.with_borrow_mut(|leases| lease::remember(leases, lease));
     }
 
-    let leases = enclosing(py)?.iter().chain([lease]).map(Arc::downgrade).collect();
+    let outer = enclosing(py)?;
+    let leases = outer.iter().chain([lease]).map(Arc::downgrade).collect();
+    drop(outer);
+
     let variable = &Package::get()?.enclosing;
     variable.call_method1(py, intern!(py, "set"), (Enclosing(leases),))?;
     Ok(())

@@ -157,7 +157,8 @@ impl Operation {
     /// Runs the operation while other threads and greenlets continue. An exception from a signal
     /// handler or from `PyThreadState_SetAsyncExc` cancels it.
     pub(crate) fn block(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        Self::run(&Bound::new(py, self)?)
+        let this = Bound::new(py, self)?;
+        Self::run(&this)
     }
 
     fn block_thread(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {

@@ -85,7 +85,8 @@ pub(crate) fn check_interpreter(py: Python<'_>) -> PyResult<()> {
 #[pyo3(signature = (**parts))]
 pub(crate) fn install(parts: Option<&Bound<'_, PyDict>>) -> PyResult<()> {
     if let Some(parts) = parts {
-        let _first = PACKAGE.set(parts.extract()?);
+        let package = parts.extract()?;
+        let _first = PACKAGE.set(package);
     }
     Ok(())
 }

@@ -53,7 +53,9 @@ impl Source {
 
     /// Returns the Python object, which its client and that client's guards keep alive.
     pub(crate) fn object(self, py: Python<'_>) -> Option<Bound<'_, PyAny>> {
-        locked(&SOURCES).get(&self)?.bind(py).upgrade()
+        let sources = locked(&SOURCES);
+        let weak = sources.get(&self)?;
+        weak.bind(py).upgrade()
     }
 
     pub(crate) fn provider(self, process: &'static Process) -> CredentialsProvider {
@@ -126,7 +128,8 @@ pub(crate) fn take(py: Python<'_>) -> Vec<(Bound<'_, PyAny>, PasswordRequest)> {
 
 /// Starts to answer any pending requests, for a caller that is waiting.
 pub(crate) fn serve(py: Python<'_>) -> PyResult<()> {
-    if locked(&Process::current(py).password_requests.0).is_empty() {
+    let Requests(requests) = &Process::current(py).password_requests;
+    if locked(requests).is_empty() {
         return Ok(());
     }
     exit::guarded(py, || Package::get()?.serve_passwords.call0(py)).map(drop)

@@ -11,7 +11,8 @@ use crate::package::Package;
 
 /// Returns the caller's frame, or the one `depth` levels above it.
 fn frame(py: Python<'_>, depth: usize) -> PyResult<Option<Bound<'_, PyAny>>> {
-    match Package::get()?.get_frame.bind(py).call1((depth,)) {
+    let package = Package::get()?;
+    match package.get_frame.bind(py).call1((depth,)) {
         // The stack is not that deep.
         Err(error) if error.is_instance_of::<PyValueError>(py) => Ok(None),
         frame => frame.map(Some),
@@ -63,12 +64,14 @@ impl Scope {
 impl Site {
     /// Describes a call of `__enter__` by the frame `depth` levels above the caller.
     pub(crate) fn of_enter(py: Python<'_>, depth: usize) -> PyResult<Self> {
-        Self::new(frame(py, depth)?, true)
+        let caller = frame(py, depth)?;
+        Self::new(caller, true)
     }
 
     /// Describes a call of `__exit__` by the frame `depth` levels above the caller.
     pub(crate) fn of_exit(py: Python<'_>, depth: usize) -> PyResult<Self> {
-        Self::new(frame(py, depth)?, false)
+        let caller = frame(py, depth)?;
+        Self::new(caller, false)
     }
 
     /// Walks up the stack from the frame `next`, through the context managers that passed the call on.
@@ -108,7 +111,9 @@ impl Site {
                 site.wrapper = weak_receiver(&frame, &code);
                 site.is_wrapped = true;
             }
-            next = Some(frame.getattr(intern!(py, "f_back"))?);
+
+            let caller = frame.getattr(intern!(py, "f_back"))?;
+            next = Some(caller);
         }
 
         Ok(site)
@@ -142,7 +147,8 @@ fn is_starting_with(frame: &Bound<'_, PyAny>, code: &Bound<'_, PyAny>) -> PyResu
 
     let offset: isize = frame.getattr(intern!(py, "f_lasti"))?.extract()?;
     let bytecode = code.getattr(intern!(py, "co_code"))?.cast_into::<PyBytes>()?;
-    let executed = bytecode.as_bytes().get(..=offset.unsigned_abs()).unwrap_or_default();
+    let current_instruction = offset.unsigned_abs();
+    let executed = bytecode.as_bytes().get(..=current_instruction).unwrap_or_default();
 
     // An instruction is two bytes: its opcode and its argument.
     for opcode in executed.iter().step_by(2).rev() {
@@ -164,8 +170,9 @@ fn receiver<'py>(
     code: &Bound<'py, PyAny>,
 ) -> PyResult<Bound<'py, PyAny>> {
     let py = frame.py();
-    let name = code.getattr(intern!(py, "co_varnames"))?.get_item(0)?;
-    frame.getattr(intern!(py, "f_locals"))?.get_item(name)
+    let first_parameter = code.getattr(intern!(py, "co_varnames"))?.get_item(0)?;
+    let locals = frame.getattr(intern!(py, "f_locals"))?;
+    locals.get_item(first_parameter)
 }
 
 /// Returns a weak reference to the `self` of the method that runs in `frame`, if it allows one.
