@@ -53,17 +53,12 @@ impl HealthArgs {
             return Err(Failure::usage("--health-cmd is empty, so it could never fail"));
         }
 
-        Ok(Some(HealthCheck {
-            script,
-            interval: read("interval", self.health_interval.as_deref(), Duration::from_secs(10))?,
-            timeout: read("timeout", self.health_timeout.as_deref(), Duration::from_secs(5))?,
-            retries: self.health_retries.map_or(3, NonZeroU32::get),
-            start_period: read(
-                "start-period",
-                self.health_start_period.as_deref(),
-                Duration::ZERO,
-            )?,
-        }))
+        let interval = read("interval", self.health_interval.as_deref(), Duration::from_secs(10))?;
+        let timeout = read("timeout", self.health_timeout.as_deref(), Duration::from_secs(5))?;
+        let retries = self.health_retries.map_or(3, NonZeroU32::get);
+        let start_period =
+            read("start-period", self.health_start_period.as_deref(), Duration::ZERO)?;
+        Ok(Some(HealthCheck { script, interval, timeout, retries, start_period }))
     }
 }
 
@@ -73,7 +68,8 @@ fn read(name: &str, text: Option<&str>, default: Duration) -> Result<Duration, F
 
     let duration = duration::parse(text)
         .map_err(|problem| Failure::usage(format!("--health-{name} {problem}")))?;
-    if duration.is_zero() && !default.is_zero() {
+    let may_be_zero = default.is_zero();
+    if duration.is_zero() && !may_be_zero {
         return Err(Failure::usage(format!("--health-{name} must not be zero")));
     }
     Ok(duration)

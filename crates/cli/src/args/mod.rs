@@ -74,7 +74,8 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
     // error, the full parser produces the message.
     let is_run = std::env::args_os().nth(1).is_some_and(|word| word == "run");
     if is_run && let Ok(OnlyRun { command: OnlyRunCommand::Run(run) }) = OnlyRun::try_parse() {
-        return Ok(Cli { command: Command::Run(run.expand_script()?) });
+        let run = run.expand_script()?;
+        return Ok(Cli { command: Command::Run(run) });
     }
 
     let matches = help::arrange(Cli::command()).try_get_matches()?;

@@ -73,7 +73,8 @@ fn unknown_argument(error: &Error, scope: &clap::Command) -> String {
     }
 
     let known = scope.get_arguments().flat_map(|argument| {
-        argument.get_long().into_iter().chain(argument.get_all_aliases().unwrap_or_default())
+        let aliases = argument.get_all_aliases().unwrap_or_default();
+        argument.get_long().into_iter().chain(aliases)
     });
     let near = match option.strip_prefix("--") {
         Some(name) => suggest(name, known).map(|near| format!("--{near}")),
@@ -91,7 +92,8 @@ const WAITING: [&str; 6] = ["-n", "--no-wait", "--nonblock", "-w", "--wait", "--
 
 /// Returns the short option that differs from `option` only in case.
 fn short_in_the_other_case(option: &str, scope: &clap::Command) -> Option<char> {
-    let letter: char = option.strip_prefix('-')?.parse().ok()?;
+    let name = option.strip_prefix('-')?;
+    let letter: char = name.parse().ok()?;
     let mut shorts = scope.get_arguments().filter_map(clap::Arg::get_short);
     shorts.find(|short| short.eq_ignore_ascii_case(&letter))
 }
