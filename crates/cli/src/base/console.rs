@@ -114,9 +114,9 @@ impl Console {
     }
 
     fn write(&self, text: &str, transient: bool) {
-        let Ok(mut standing) = self.transient.lock() else { return };
-        let erase = if *standing { "\r\x1b[K" } else { "" };
-        *standing = transient;
+        let Ok(mut shows_transient) = self.transient.lock() else { return };
+        let erase = if *shows_transient { "\r\x1b[K" } else { "" };
+        *shows_transient = transient;
 
         if erase.is_empty() && text.is_empty() {
             return;
@@ -165,8 +165,11 @@ pub(crate) fn clean(text: &str) -> String {
 
 /// Returns whether this is a control or bidirectional character, which can spoof terminal output.
 fn is_unsafe(character: char) -> bool {
-    character.is_control()
-        || matches!(character, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    let sets_direction = matches!(
+        character,
+        '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+    );
+    character.is_control() || sets_direction
 }
 
 const COLUMNS_DEFAULT: usize = 79;

@@ -44,7 +44,7 @@ fn is_number(text: &str) -> bool {
 /// Checks for a sequence of numbers with units, ordered from the largest unit to the smallest.
 fn is_well_formed(text: &str) -> bool {
     let mut rest = text;
-    let mut units = UNITS;
+    let mut smaller_units = UNITS;
 
     while !rest.is_empty() {
         let digits = rest.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
@@ -52,12 +52,12 @@ fn is_well_formed(text: &str) -> bool {
         let letters = after_number.bytes().take_while(u8::is_ascii_lowercase).count();
         let (unit, after_unit) = after_number.split_at(letters);
 
-        let Some(at) = units.iter().position(|known| *known == unit) else { return false };
+        let Some(at) = smaller_units.iter().position(|known| *known == unit) else { return false };
         if !is_number(number) {
             return false;
         }
 
-        units = &units[at + 1..];
+        smaller_units = &smaller_units[at + 1..];
         rest = after_unit;
     }
     true
@@ -67,10 +67,12 @@ fn is_well_formed(text: &str) -> bool {
 pub(crate) fn show(duration: Duration) -> String {
     if duration < Duration::from_secs(10) {
         let millis = duration.as_millis();
+        let seconds = millis / 1_000;
+        let tenths = millis % 1_000 / 100;
         return match millis {
             0..1_000 => format!("{millis}ms"),
-            _ if millis.is_multiple_of(1_000) => format!("{}s", millis / 1_000),
-            _ => format!("{}.{}s", millis / 1_000, millis % 1_000 / 100),
+            _ if millis.is_multiple_of(1_000) => format!("{seconds}s"),
+            _ => format!("{seconds}.{tenths}s"),
         };
     }
 

@@ -26,7 +26,8 @@ pub(crate) fn parse(argument: &OsStr, encoding: NameEncoding) -> Result<LockName
 pub(crate) fn parse_all(arguments: &[OsString], encoding: NameEncoding) -> Result<Names, Failure> {
     let mut names = Vec::new();
     for argument in arguments {
-        names.push(parse(argument, encoding)?);
+        let name = parse(argument, encoding)?;
+        names.push(name);
     }
 
     // At least one name is required, so the only error is too many. The library stops counting early.
@@ -52,8 +53,8 @@ pub(crate) fn prefix(argument: Option<&OsStr>, encoding: NameEncoding) -> Result
 /// Formats the names for a message.
 pub(crate) fn shown(names: &Names) -> String {
     let quoted: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
-    let plural = if names.len() == 1 { "lock" } else { "locks" };
-    format!("{plural} {}", quoted.join(", "))
+    let noun = if names.len() == 1 { "lock" } else { "locks" };
+    format!("{noun} {}", quoted.join(", "))
 }
 
 /// Formats names as shell arguments, for a command that a message suggests.
@@ -108,18 +109,23 @@ fn bytes(argument: &OsStr, encoding: NameEncoding) -> Result<Vec<u8>, Failure> {
 }
 
 fn from_hex(text: &str) -> Result<Vec<u8>, Failure> {
-    let digits: Option<Vec<u8>> =
-        text.chars().map(|c| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok())).collect();
+    let digits: Option<Vec<u8>> = text.chars().map(hex_digit).collect();
 
     match digits {
         Some(digits) if digits.len().is_multiple_of(2) => {
-            Ok(digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect())
+            let byte_of = |high: u8, low: u8| (high << 4) | low;
+            Ok(digits.chunks_exact(2).map(|pair| byte_of(pair[0], pair[1])).collect())
         }
         _ => Err(Failure::usage(format!(
             "invalid name `{}`: --name-hex requires two hexadecimal digits per byte",
             text.escape_debug()
         ))),
     }
+}
+
+fn hex_digit(character: char) -> Option<u8> {
+    let digit = character.to_digit(16)?;
+    u8::try_from(digit).ok()
 }
 
 #[cfg(test)]

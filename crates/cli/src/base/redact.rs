@@ -40,12 +40,13 @@ fn authority_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
         let word = text[start..].split(char::is_whitespace).next()?;
 
         // In a list of URLs, stop at the punctuation before the next one.
-        let next = word.find("://").and_then(|next| word[..next].rfind(CLOSING));
-        let url = &word[..next.unwrap_or(word.len())];
+        let url_end = word.find("://").and_then(|next_url| word[..next_url].rfind(CLOSING));
+        let url = &word[..url_end.unwrap_or(word.len())];
 
         let (user_info, _) = url.rsplit_once('@')?;
-        let colon = user_info.find(':')?;
-        Some(start + colon + 1..start + user_info.len())
+        let (_user, password) = user_info.split_once(':')?;
+        let end = start + user_info.len();
+        Some(end - password.len()..end)
     })
 }
 
@@ -73,10 +74,12 @@ pub(crate) fn without_lone_user(url: &str) -> Option<String> {
 /// Finds the values of the [`SECRETS`].
 fn query_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
     text.match_indices(['?', '&']).filter_map(|(at, _)| {
-        let rest = SECRETS.iter().find_map(|name| text[at + 1..].strip_prefix(name))?;
+        let option = &text[at + 1..];
+        let rest = SECRETS.iter().find_map(|name| option.strip_prefix(name))?;
         let value = rest.split(|c: char| c == '&' || c.is_whitespace()).next()?;
         let start = text.len() - rest.len();
-        Some(start..start + value.trim_end_matches(CLOSING).len())
+        let password = value.trim_end_matches(CLOSING);
+        Some(start..start + password.len())
     })
 }
 
@@ -93,10 +96,11 @@ pub(crate) fn without_password(url: &str) -> String {
     let Some((scheme, rest)) = parts else { return without_query(url) };
     let Some(at) = credentials_end(url, rest) else { return without_query(url) };
 
-    let (user_info, host) = rest.split_at(at);
+    let user_info = &rest[..at];
+    let host = &rest[at + 1..];
     let rest = match user_info.split_once(':') {
-        Some(("", _)) => host[1..].to_owned(),
-        Some((user, _)) => format!("{user}{host}"),
+        Some(("", _)) => host.to_owned(),
+        Some((user, _)) => format!("{user}@{host}"),
         None => rest.to_owned(),
     };
     without_query(&format!("{scheme}://{rest}"))
@@ -106,17 +110,20 @@ pub(crate) fn without_password(url: &str) -> String {
 fn credentials_end(url: &str, rest: &str) -> Option<usize> {
     // An `@` in the path or in an option does not count. libpq allows `?` and `#` in a password.
     if is_postgres(url) {
-        rest.split('/').next()?.find('@')
+        let authority = rest.split('/').next()?;
+        authority.find('@')
     } else {
-        rest.split(['/', '?', '#']).next()?.rfind('@')
+        let authority = rest.split(['/', '?', '#']).next()?;
+        authority.rfind('@')
     }
 }
 
 /// Splits a valid URL at the `?` that starts its options.
 pub(crate) fn split_query(url: &str) -> (&str, &str) {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let rest_start = url.len() - rest.len();
     let start = match credentials_end(url, rest) {
-        Some(at) => url.len() - rest.len() + at,
+        Some(at) => rest_start + at,
         None => 0,
     };
 
