@@ -33,7 +33,7 @@ pub(super) fn redirect(command: &mut Command) -> Option<Environ> {
         };
     }
 
-    variables.retain(|name, _| !own.iter().any(|own| name == own));
+    variables.retain(|name, _| !own.iter().any(|own_name| name == own_name));
     if own.contains(&"LISTEN_PID") {
         // This optional check identifies the wrapper too.
         variables.remove(OsStr::new("LISTEN_PIDFDID"));

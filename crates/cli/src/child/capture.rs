@@ -50,8 +50,9 @@ fn read(child: &mut Child, timeout: Duration, bytes_max: u64) -> io::Result<(Vec
         match poll(&mut [PollFd::new(&pipe, PollFlags::IN)], Some(&left)) {
             Ok(0) => return Err(io::Error::other(format!("it timed out after {timeout:?}"))),
             Err(Errno::INTR) => continue,
-            ready => ready?,
-        };
+            Err(error) => return Err(error.into()),
+            Ok(_) => {}
+        }
 
         match pipe.read(&mut chunk)? {
             0 => return Err(io::Error::other("it was killed")),

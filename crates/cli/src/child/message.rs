@@ -76,11 +76,11 @@ impl Message {
         };
 
         let mut packet = [0; 16];
-        let (head, tail) = packet.split_at_mut(8);
-        let (first, second) = head.split_at_mut(4);
-        first.copy_from_slice(&u32::to_le_bytes(tag));
-        second.copy_from_slice(&u32::to_le_bytes(detail));
-        tail.copy_from_slice(&u64::to_le_bytes(value));
+        let (header, value_bytes) = packet.split_at_mut(8);
+        let (tag_bytes, detail_bytes) = header.split_at_mut(4);
+        tag_bytes.copy_from_slice(&u32::to_le_bytes(tag));
+        detail_bytes.copy_from_slice(&u32::to_le_bytes(detail));
+        value_bytes.copy_from_slice(&u64::to_le_bytes(value));
         packet
     }
 
@@ -93,11 +93,12 @@ impl Message {
         let value = u64::from_le_bytes(value);
 
         match (tag, detail) {
-            (HELLO, parent) => Some(Message::Hello {
-                pid: value.try_into().ok()?,
-                parent: parent.try_into().ok()?,
-            }),
-            (WATCHED, 0) => Some(Message::Watched(i32::try_from(value).ok()?)),
+            (HELLO, parent) => {
+                let pid = i32::try_from(value).ok()?;
+                let parent = i32::try_from(parent).ok()?;
+                Some(Message::Hello { pid, parent })
+            }
+            (WATCHED, 0) => i32::try_from(value).ok().map(Message::Watched),
             (KILL_AT, 0) => Some(Message::KillAt(None)),
             (KILL_AT, BOOTTIME) => {
                 Some(Message::KillAt(Some(Deadline::new(Clock::Boottime, value))))

@@ -32,7 +32,7 @@ pub(crate) async fn probe(script: &str) -> io::Result<u8> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
     sys::unblock_in_child(&mut command);
 
-    let mut group = Group(command.spawn()?);
+    let mut group = command.spawn().map(Group)?;
     let output = group.0.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
     let output = Receiver::from_owned_fd(output.into())?;
 

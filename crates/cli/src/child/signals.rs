@@ -53,8 +53,8 @@ impl Signals {
 
         // Otherwise, reclaiming the terminal from the background would suspend this process.
         sys::block(&[Signal::TTOU])?;
-        let fd = Arc::new(platform().catch_signals(&listened)?);
-        Ok(Self { fd, watched: OnceLock::new(), forward_to: ForwardTo::Group })
+        let fd = platform().catch_signals(&listened)?;
+        Ok(Self { fd: Arc::new(fd), watched: OnceLock::new(), forward_to: ForwardTo::Group })
     }
 
     /// Selects the receivers of forwarded signals.
@@ -151,9 +151,10 @@ pub(crate) fn die_of(signal: Signal) -> ! {
 /// A session leader (`script -c`, `ssh host command`, the first process of a container) has none;
 /// the kernel, too, drops a typed stop there.
 pub(super) fn can_be_resumed() -> bool {
-    let own = sys::session_of(getpid());
-    let parent = getppid().and_then(sys::session_of);
-    own.is_some_and(|own| own != getpid()) && own == parent
+    let session = sys::session_of(getpid());
+    let parent_session = getppid().and_then(sys::session_of);
+    let has_other_leader = session.is_some_and(|leader| leader != getpid());
+    has_other_leader && session == parent_session
 }
 
 /// Handles TSTP by stopping this process, provided that a shell can resume it.

@@ -88,11 +88,14 @@ pub(crate) fn spawn(
     watchdog.kill_at(kill_at).map_err(internal)?;
 
     let mut terminal = Terminal::open();
+    let hello_socket = watchdog.hello_socket().map_err(internal)?;
+    let lent_terminal = terminal.as_mut().and_then(Terminal::lend_at_start);
+    let environ = activation::redirect(&mut command);
     let setup = ChildSetup {
         control_socket: watchdog.control().as_raw_fd(),
-        hello_socket: watchdog.hello_socket().map_err(internal)?.as_raw_fd(),
-        terminal: terminal.as_mut().and_then(Terminal::lend_at_start),
-        environ: activation::redirect(&mut command),
+        hello_socket: hello_socket.as_raw_fd(),
+        terminal: lent_terminal,
+        environ,
     };
 
     let started = platform().spawn(command, setup);

@@ -21,7 +21,8 @@ const SLICE: Duration = Duration::from_millis(100);
 pub(super) async fn sleep_until(deadline: Option<Deadline>) -> io::Result<()> {
     let Some(deadline) = deadline else { return std::future::pending().await };
     if let Some(timer) = timer(deadline) {
-        return sys::watch_fd(Arc::new(timer))?.readable().await.map(drop);
+        let watched = sys::watch_fd(Arc::new(timer))?;
+        return watched.readable().await.map(drop);
     }
 
     while !deadline.is_past() {

@@ -221,7 +221,12 @@ fn pair() -> io::Result<(OwnedFd, OwnedFd)> {
 }
 
 fn above_standard(fd: OwnedFd) -> io::Result<OwnedFd> {
-    if fd.as_raw_fd() > 2 { Ok(fd) } else { Ok(rustix::io::fcntl_dupfd_cloexec(fd, 3)?) }
+    const FIRST_NONSTANDARD: i32 = 3;
+
+    if fd.as_raw_fd() >= FIRST_NONSTANDARD {
+        return Ok(fd);
+    }
+    rustix::io::fcntl_dupfd_cloexec(fd, FIRST_NONSTANDARD).map_err(io::Error::from)
 }
 
 /// How long to wait for the watchdog to become ready for the next command.

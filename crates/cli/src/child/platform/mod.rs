@@ -94,8 +94,10 @@ pub(super) fn platform() -> &'static dyn Platform {
 
 /// Returns the parent of a process.
 pub(crate) fn parent_of(pid: u32) -> Option<u32> {
-    let pid = Pid::from_raw(pid.try_into().ok()?)?;
-    platform().parent_of(pid)?.as_raw_pid().try_into().ok()
+    let raw = i32::try_from(pid).ok()?;
+    let pid = Pid::from_raw(raw)?;
+    let parent = platform().parent_of(pid)?;
+    u32::try_from(parent.as_raw_pid()).ok()
 }
 
 /// Returns the start time of a process, as the embedded store records it.

@@ -128,11 +128,10 @@ impl History {
 impl Arrival {
     /// A service manager signals every process at once. That must not count as a second TERM.
     fn is_copy_of(self, last: Self, situation: Situation) -> bool {
-        let has_other_route =
-            self.receiver != last.receiver || (situation.is_nested && self.signal == Signal::TERM);
-        self.signal == last.signal
-            && has_other_route
-            && self.at.saturating_sub(last.at) < DUPLICATE_WITHIN
+        let is_nested_term = situation.is_nested && self.signal == Signal::TERM;
+        let has_other_route = self.receiver != last.receiver || is_nested_term;
+        let follows_closely = self.at.saturating_sub(last.at) < DUPLICATE_WITHIN;
+        self.signal == last.signal && has_other_route && follows_closely
     }
 }
 

@@ -129,7 +129,8 @@ impl Supervisor<'_> {
             return false;
         }
 
-        if scope == Scope::Group || (self.killed && !(self.controls.still_valid)()) {
+        let has_lost_lock = || !(self.controls.still_valid)();
+        if scope == Scope::Group || (self.killed && has_lost_lock()) {
             (self.controls.notice)(Notice::Survivors(living));
             return true;
         }

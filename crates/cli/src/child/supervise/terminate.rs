@@ -39,11 +39,13 @@ impl Supervisor<'_> {
     /// Takes the second step if it is due.
     pub(super) fn terminate_detached(&mut self) {
         let Some(PendingTerm { due }) = self.pending_term else { return };
-        if due.is_some_and(Deadline::is_past)
-            || (self.ended.is_some() && self.tree.living(Scope::Group) == 0)
-        {
+        if due.is_some_and(Deadline::is_past) || self.has_group_ended() {
             self.pending_term = None;
             self.signal_in(Scope::Detached, Signal::TERM);
         }
+    }
+
+    fn has_group_ended(&mut self) -> bool {
+        self.ended.is_some() && self.tree.living(Scope::Group) == 0
     }
 }

@@ -33,7 +33,8 @@ impl Environ {
             entries.push([name.as_bytes(), b"=", &[0; PID_BYTES]].concat());
         }
 
-        let pointers = (0..=entries.len()).map(|_| AtomicPtr::default()).collect();
+        let length_with_null = entries.len() + 1;
+        let pointers = (0..length_with_null).map(|_| AtomicPtr::default()).collect();
         Self { entries, pid_entries: pid_variables.len(), pointers }
     }
 

@@ -64,7 +64,8 @@ pub(super) fn main(wrapper: Pid, control: &OwnedFd, hello: OwnedFd, commands: Co
 fn await_exit(wrapper: Pid, deadline: Option<Deadline>) {
     const LIMIT_MS: u32 = 250;
     for _ in 0..LIMIT_MS {
-        if rustix::process::getppid() != Some(wrapper) || deadline.is_some_and(Deadline::is_past) {
+        let has_exited = rustix::process::getppid() != Some(wrapper);
+        if has_exited || deadline.is_some_and(Deadline::is_past) {
             return;
         }
         std::thread::sleep(Duration::from_millis(1));
@@ -170,24 +171,27 @@ impl State<'_> {
             && let Some(at) = self.deadline
             && let Some(tree) = &mut self.tree
         {
-            tree.prepare_kill(at.earlier_by(at.left() / 4));
+            let margin = at.left() / 4;
+            tree.prepare_kill(at.earlier_by(margin));
         }
     }
 
     /// Starts watching a command that has sent its hello, and returns its pid.
     fn register(&mut self) -> Option<i32> {
-        let Ok(message) = Message::receive(self.hello.as_ref()?) else {
+        let hello = self.hello.as_ref()?;
+        let Ok(message) = Message::receive(hello) else {
             self.hello = None;
             return None;
         };
-        let Message::Hello { pid, parent } = message? else { return None };
+        let Some(Message::Hello { pid, parent }) = message else { return None };
 
         let command = Pid::from_raw(pid)?;
         if sys::group_of(command) != Some(command) {
             return None;
         }
 
-        let lineage = Lineage { wrapper: self.wrapper, parent: Pid::from_raw(parent)?, command };
+        let parent = Pid::from_raw(parent)?;
+        let lineage = Lineage { wrapper: self.wrapper, parent, command };
         self.tree = Some(platform().tree(lineage));
         Some(pid)
     }

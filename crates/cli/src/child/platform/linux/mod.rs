@@ -29,7 +29,8 @@ pub(super) struct Linux;
 
 impl Platform for Linux {
     fn spawn(&self, command: Command, setup: ChildSetup) -> io::Result<Box<dyn Monitor>> {
-        Ok(Box::new(monitor::ReaperMonitor::spawn(command, setup)?))
+        let monitor = monitor::ReaperMonitor::spawn(command, setup)?;
+        Ok(Box::new(monitor))
     }
 
     fn tree(&self, lineage: Lineage) -> Box<dyn Tree> {
@@ -64,7 +65,7 @@ impl Platform for Linux {
     }
 
     fn start_time(&self, pid: Pid) -> Option<u64> {
-        Some(tree::read(pid)?.started)
+        tree::read(pid).map(|process| process.started)
     }
 
     fn require_single_thread(&self) -> io::Result<()> {

@@ -50,7 +50,7 @@ impl Monitor for ReaperMonitor {
         let Lineage { parent, command, .. } = self.lineage;
 
         // Check the reaper first: once it has exited, all of its reports are in the pipe.
-        let reaper = reaper::next_change(parent);
+        let reaper_change = reaper::next_change(parent);
         let mut changes = Vec::new();
         let mut report = [0; 2];
         while self.reports.read_exact(&mut report).is_ok() {
@@ -58,7 +58,7 @@ impl Monitor for ReaperMonitor {
         }
         self.has_ended |= changes.iter().any(|change| matches!(change, Change::Ended(_)));
 
-        match reaper {
+        match reaper_change {
             // A suspended reaper would never report the command's exit.
             Some(Change::Stopped(_)) => kill_process(parent, Signal::CONT)?,
             Some(Change::Ended(_)) if !self.has_ended => {

@@ -49,8 +49,18 @@ pub(super) fn interpose(wrapper: Pid, mut reports: &PipeWriter) -> io::Result<()
     // The watchdog kills the other descendants, and needs this process to find them.
     let _ = kill_process(command, Signal::KILL);
     let _ = kill_process_group(command, Signal::KILL);
-    while matches!(waitid(WaitId::All, WaitIdOptions::EXITED), Ok(_) | Err(Errno::INTR)) {}
+    reap_all();
     sys::exit_now(0)
+}
+
+/// Waits for children to exit until none is left.
+fn reap_all() {
+    loop {
+        match waitid(WaitId::All, WaitIdOptions::EXITED) {
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(_) => return,
+        }
+    }
 }
 
 fn report_until_orphaned(wrapper: Pid, command: Pid, mut reports: &PipeWriter) {
@@ -69,7 +79,8 @@ fn report_until_orphaned(wrapper: Pid, command: Pid, mut reports: &PipeWriter) {
 
         // setpgid on a child succeeds only if it never called exec. After a failed exec,
         // `Command::spawn` in the wrapper waits for this process to exit.
-        if has_ended && setpgid(Some(command), Some(command)).is_ok() {
+        let exec_failed = has_ended && setpgid(Some(command), Some(command)).is_ok();
+        if exec_failed {
             sys::exit_now(0);
         }
 
@@ -112,18 +123,19 @@ fn encode(change: Change) -> [u8; 2] {
         Change::Relayed(signal) => (b'r', signal.as_raw()),
         Change::ReaperDied => (0, 0),
     };
-    [tag, value.to_le_bytes()[0]]
+    let [low_byte, ..] = value.to_le_bytes();
+    [tag, low_byte]
 }
 
 /// Decodes one report.
 pub(super) fn decode([tag, value]: [u8; 2]) -> Option<Change> {
     let value = i32::from(value);
-    Some(match tag {
-        b's' => Change::Stopped(value),
-        b'c' => Change::Continued,
-        b'e' => Change::Ended(Status::Code(value)),
-        b'k' => Change::Ended(Status::Signal(value)),
-        b'r' => Change::Relayed(Signal::from_named_raw(value)?),
-        _ => return None,
-    })
+    match tag {
+        b's' => Some(Change::Stopped(value)),
+        b'c' => Some(Change::Continued),
+        b'e' => Some(Change::Ended(Status::Code(value))),
+        b'k' => Some(Change::Ended(Status::Signal(value))),
+        b'r' => Signal::from_named_raw(value).map(Change::Relayed),
+        _ => None,
+    }
 }

@@ -18,21 +18,34 @@ const SIZE_STEP: usize = 64;
 #[derive(Default)]
 pub(super) struct Survey(Vec<Process>);
 
+/// The living processes of one process group.
+struct Group<'a> {
+    size: usize,
+    /// The leader, or another member if the leader has gone.
+    member: &'a Process,
+}
+
 impl Survey {
     pub(super) fn of(members: &[Process], command: Pid) -> Self {
-        let mut groups: HashMap<_, (usize, &Process)> = HashMap::new();
+        let mut groups = HashMap::new();
         for process in members.iter().filter(|process| process.is_alive) {
-            let (size, member) = groups.entry(process.group).or_insert((0, process));
-            *size += 1;
-            if process.group == Some(process.pid) {
-                *member = process;
+            let group = groups.entry(process.group).or_insert(Group { size: 0, member: process });
+            group.size += 1;
+
+            let is_leader = process.group == Some(process.pid);
+            if is_leader {
+                group.member = process;
             }
         }
 
         let mut groups: Vec<_> = groups.into_values().collect();
-        groups.retain(|(_, member)| has_private_group(member) && !is_helper(member));
-        groups.sort_by_key(|(size, member)| (size / SIZE_STEP, member.group != Some(command)));
-        Self(groups.into_iter().map(|(_, member)| *member).collect())
+        groups.retain(|group| has_private_group(group.member) && !is_helper(group.member));
+        groups.sort_by_key(|group| {
+            let size_class = group.size / SIZE_STEP;
+            let command_first = if group.member.group == Some(command) { 0 } else { 1 };
+            (size_class, command_first)
+        });
+        Self(groups.into_iter().map(|group| *group.member).collect())
     }
 
     /// Kills each group that still has its member, which shows that its id has not been reused.

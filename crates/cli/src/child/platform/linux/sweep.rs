@@ -42,7 +42,8 @@ impl Sweep {
         // The children of a killed process move to the root, so its list is read in every round.
         // Doubling the rounds finds them early without rereading a long list too often.
         for round in 0..ROUNDS_MAX {
-            let visited = self.round(1 << round)?;
+            let limit = 2_usize.pow(round);
+            let visited = self.round(limit)?;
             if visited == 0 {
                 break;
             }
@@ -52,7 +53,8 @@ impl Sweep {
 
     /// Visits up to `limit` processes, and returns how many there were.
     fn round(&mut self, limit: usize) -> Option<usize> {
-        self.enqueue(children(self.root)?);
+        let children = children(self.root)?;
+        self.enqueue(children);
 
         let mut visited = 0;
         while visited < limit
@@ -115,8 +117,13 @@ impl Sweep {
 /// Returns whether a descendant created the group of `process`. Within the wrapper's session, a
 /// descendant can also join an unrelated group, such as that of the script around the wrapper.
 pub(super) fn has_private_group(process: &Process) -> bool {
-    process.group == Some(process.pid)
-        || session_of(process.pid).is_some_and(|session| Some(session) != session_of(getpid()))
+    let is_leader = process.group == Some(process.pid);
+    is_leader || is_in_other_session(process)
+}
+
+fn is_in_other_session(process: &Process) -> bool {
+    let Some(session) = session_of(process.pid) else { return false };
+    session_of(getpid()) != Some(session)
 }
 
 #[cfg(test)]

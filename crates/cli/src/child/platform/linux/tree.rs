@@ -27,9 +27,10 @@ pub(super) struct ProcTree {
 
 impl ProcTree {
     pub(super) fn new(lineage: Lineage) -> Self {
-        let shown = fs::read_link("/proc/self").ok().and_then(|link| parse_pid(link.to_str()?));
+        let own_link = fs::read_link("/proc/self").unwrap_or_default();
+        let pid_in_proc = own_link.to_str().and_then(parse_pid);
         let reaper = read(lineage.parent);
-        let is_own_namespace = shown == Some(getpid());
+        let is_own_namespace = pid_in_proc == Some(getpid());
 
         Self {
             lineage,
@@ -105,7 +106,8 @@ impl ProcTree {
 
         let mut table = Vec::new();
         for entry in fs::read_dir("/proc")? {
-            let pid = entry?.file_name().to_str().and_then(parse_pid);
+            let name = entry?.file_name();
+            let pid = name.to_str().and_then(parse_pid);
             if let Some(process) = pid.and_then(read) {
                 table.push(process);
             }
@@ -196,18 +198,23 @@ fn walk(reaper: Pid, until: Option<Deadline>) -> Option<Vec<Process>> {
 
 /// Lists the children of a process. Returns `None` if it is gone or the kernel does not list them.
 pub(super) fn children(parent: Pid) -> Option<Vec<Pid>> {
-    let threads = fs::read_dir(format!("/proc/{parent}/task")).ok()?.flatten();
-    let lists =
-        threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
-    let list = lists.reduce(|all, list| format!("{all} {list}"))?;
-    Some(list.split_ascii_whitespace().filter_map(parse_pid).collect())
+    let threads = fs::read_dir(format!("/proc/{parent}/task")).ok()?;
+
+    let mut pids = Vec::new();
+    let mut has_list = false;
+    for thread in threads.flatten() {
+        let Ok(list) = fs::read_to_string(thread.path().join("children")) else { continue };
+        has_list = true;
+        pids.extend(list.split_ascii_whitespace().filter_map(parse_pid));
+    }
+    if has_list { Some(pids) } else { None }
 }
 
 /// Returns whether this is the watchdog or reaper of a nested `run`. These must not be killed: they
 /// keep its lock until its command is gone, and then exit on their own.
 pub(super) fn is_helper(process: &Process) -> bool {
-    process.group == Some(process.pid)
-        && (is_named(process, WATCHDOG_NAME) || is_named(process, reaper::NAME))
+    let is_leader = process.group == Some(process.pid);
+    is_leader && (is_named(process, WATCHDOG_NAME) || is_named(process, reaper::NAME))
 }
 
 fn is_named(process: &Process, wanted: &CStr) -> bool {
@@ -228,14 +235,23 @@ pub(super) fn read(pid: Pid) -> Option<Process> {
 
 /// Parses `pid (name) state ppid pgrp ...`, where the name may contain any byte.
 fn parse(pid: Pid, stat: &[u8]) -> Option<Process> {
-    let rest = stat.rsplit(|byte| *byte == b')').next()?;
-    let mut fields = str::from_utf8(rest).ok()?.split_ascii_whitespace();
+    const FIELDS_BETWEEN_GROUP_AND_THREADS: usize = 14;
 
+    let after_name = stat.rsplit(|byte| *byte == b')').next()?;
+    let after_name = str::from_utf8(after_name).ok()?;
+
+    let mut fields = after_name.split_ascii_whitespace();
     let state = fields.next()?;
-    let parent = parse_pid(fields.next()?);
-    let group = parse_pid(fields.next()?);
-    let threads: u64 = fields.nth(14)?.parse().ok()?;
-    let started = fields.nth(1)?.parse().ok()?;
+    let parent = fields.next()?;
+    let group = fields.next()?;
+    let threads = fields.nth(FIELDS_BETWEEN_GROUP_AND_THREADS)?;
+    let _interval_timer = fields.next()?;
+    let started = fields.next()?;
+
+    let parent = parse_pid(parent);
+    let group = parse_pid(group);
+    let threads: u64 = threads.parse().ok()?;
+    let started = started.parse().ok()?;
 
     // A process whose main thread has exited is shown as a zombie while its other threads run.
     let is_alive = !matches!(state, "Z" | "X" | "x") || threads > 1;

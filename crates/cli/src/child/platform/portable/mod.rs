@@ -53,7 +53,8 @@ impl Platform for Portable {
     }
 
     fn parent_of(&self, pid: Pid) -> Option<Pid> {
-        tree::ps(&["-p", &pid.to_string()])?.first()?.parent
+        let table = tree::ps(&["-p", &pid.to_string()])?;
+        table.first()?.parent
     }
 
     fn start_time(&self, _: Pid) -> Option<u64> {

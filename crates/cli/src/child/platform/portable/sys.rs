@@ -37,7 +37,8 @@ extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) 
     unsafe {
         let is_own = may_be_own && (*info).si_pid() == libc::getpid();
         if !is_own {
-            libc::write(PIPE.load(Ordering::Acquire), signal.to_le_bytes().as_ptr().cast(), 1);
+            let [low_byte, ..] = signal.to_le_bytes();
+            libc::write(PIPE.load(Ordering::Acquire), (&raw const low_byte).cast(), 1);
         }
     }
 }

@@ -42,7 +42,8 @@ impl GroupTree {
 
         let mut living = 0;
         for process in members {
-            if process.group == Some(process.pid) && !self.groups.contains(&process.pid) {
+            let is_leader = process.group == Some(process.pid);
+            if is_leader && !self.groups.contains(&process.pid) {
                 self.groups.push(process.pid);
             }
 
@@ -107,11 +108,16 @@ pub(super) fn ps(selection: &[&str]) -> Option<Vec<Process>> {
 
 fn parse(line: &str) -> Option<Process> {
     let mut fields = line.split_ascii_whitespace();
+    let pid = fields.next().and_then(parse_pid)?;
+    let parent = fields.next()?;
+    let group = fields.next()?;
+    let state = fields.next()?;
+
     Some(Process {
-        pid: parse_pid(fields.next()?)?,
-        parent: parse_pid(fields.next()?),
-        group: parse_pid(fields.next()?),
-        is_alive: !fields.next()?.starts_with('Z'),
+        pid,
+        parent: parse_pid(parent),
+        group: parse_pid(group),
+        is_alive: !state.starts_with('Z'),
         started: 0,
     })
 }
