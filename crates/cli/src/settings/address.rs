@@ -24,7 +24,8 @@ pub(crate) fn sqlite_path(url: &str) -> Option<&str> {
 
 /// Returns `configured` with the options of `inherited`, if it has a password for the same server.
 pub(super) fn with_credentials(inherited: &str, configured: &str) -> Option<String> {
-    if without_password(configured) == configured || address(inherited) != address(configured) {
+    let has_password = without_password(configured) != configured;
+    if !has_password || address(inherited) != address(configured) {
         return None;
     }
 

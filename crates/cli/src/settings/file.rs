@@ -43,7 +43,8 @@ pub(super) fn read_all(config: &Config) -> Result<Files, Failure> {
             files.global = files.read_user_file()?;
         }
         Config::File(path) => {
-            files.global = parse(path, &text_of(path)?, &mut files.warnings)?;
+            let text = text_of(path)?;
+            files.global = parse(path, &text, &mut files.warnings)?;
             // A failed template can leave an empty file, whereas /dev/null is deliberate.
             if files.global.is_empty() && path.is_file() {
                 files.warnings.push(format!(
@@ -109,7 +110,10 @@ impl Files {
                 );
                 Err(invalid(path, &problem))
             }
-            _ => parse(path, &text_of(path)?, &mut self.warnings),
+            _ => {
+                let text = text_of(path)?;
+                parse(path, &text, &mut self.warnings)
+            }
         }
     }
 }
@@ -268,7 +272,8 @@ fn unknown_key(name: &str) -> String {
 }
 
 fn line_of(text: &str, offset: usize) -> usize {
-    1 + text.as_bytes().iter().take(offset).filter(|byte| **byte == b'\n').count()
+    let lines_before = text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+    lines_before + 1
 }
 
 const FILE_NAME: &str = "fencelock.toml";

@@ -141,7 +141,7 @@ pub(crate) fn suggest<'a>(
     let closest = candidates
         .iter()
         .map(|candidate| (*candidate, strsim::damerau_levenshtein(&written, candidate)))
-        .filter(|&(candidate, edits)| edits <= 2 && 2 * edits < candidate.len())
+        .filter(|&(candidate, edits)| is_likely_typo(candidate, edits))
         .min_by_key(|&(_, edits)| edits);
     if let Some((candidate, _)) = closest {
         return Some(candidate);
@@ -156,6 +156,11 @@ pub(crate) fn suggest<'a>(
         [only] => Some(only),
         _ => None,
     }
+}
+
+fn is_likely_typo(candidate: &str, edits: usize) -> bool {
+    let keeps_most_letters = 2 * edits < candidate.len();
+    edits <= 2 && keeps_most_letters
 }
 
 #[cfg(test)]

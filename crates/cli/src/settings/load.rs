@@ -21,13 +21,15 @@ impl Settings {
         refuse_password_command(&files.local)?;
 
         let parent = Parent::from_environment();
+        let is_parents_lock = match (&parent, token) {
+            (Some(parent), Some(token)) => flags.stores().is_empty() && parent.exported(token),
+            _ => false,
+        };
+
         let mut inherited = Layer::default();
         let mut fallback = Layer::default();
-        let mut is_parents_lock = false;
         if let Some(parent) = &parent {
             environment.remove(Key::Store);
-            is_parents_lock =
-                flags.stores().is_empty() && token.is_some_and(|token| parent.exported(token));
             if is_parents_lock {
                 inherited = parent.lock_layer();
                 // These describe other locks, and would hide or refuse the parent's lock.
@@ -57,28 +59,40 @@ impl Settings {
         }
 
         for problem in files.inaccessible {
-            messages.push(settings.tolerate_inaccessible(&problem)?);
+            let warning = settings.tolerate_inaccessible(&problem)?;
+            messages.push(warning);
         }
         messages.extend(warnings::unstable_paths(&settings));
 
-        let local = layers.remove(LOCAL_FILE);
         if let Some(parent) = parent
             && !is_parents_lock
         {
-            // With the local file removed, the `--config` file is at its index.
-            let is_named = matches!(settings.config, Config::File(_));
-            let file = if is_named { &layers[LOCAL_FILE] } else { &local };
-            messages.extend(warnings::nested_call(&settings, &parent, file)?);
+            let own_file = match settings.config {
+                Config::File(_) => &layers[GLOBAL_FILE],
+                Config::Search | Config::Disabled => &layers[LOCAL_FILE],
+            };
+            let disagreements = warnings::nested_call(&settings, &parent, own_file)?;
+            messages.extend(disagreements);
         }
 
         for message in messages {
             Console::new(settings.level).warning(&message);
         }
-        // `quiet` in the local file must not hide the fact that this file moves the lock.
-        for message in warnings::local_overrides(&settings, &local, &layers)? {
-            Console::new(super::level(&layers)?).warning(&message);
-        }
+
+        let local = layers.remove(LOCAL_FILE);
+        settings.warn_of_overrides(&local, &layers)?;
         Ok(settings)
+    }
+
+    /// Warns if the `local` file changes the lock that the `others` layers select.
+    fn warn_of_overrides(&self, local: &Layer, others: &[Layer]) -> Result<(), Failure> {
+        let messages = warnings::local_overrides(self, local, others)?;
+        for message in messages {
+            // `quiet` in the local file must not hide the fact that this file moves the lock.
+            let level = super::level(others)?;
+            Console::new(level).warning(&message);
+        }
+        Ok(())
     }
 
     /// Returns the warning for a file that cannot be reached. Fails if no store was selected.
@@ -129,6 +143,8 @@ impl Settings {
 
 /// The index of `./fencelock.toml` among the layers.
 const LOCAL_FILE: usize = 3;
+/// The index of the user-wide file, or of the one named by `--config`.
+const GLOBAL_FILE: usize = 4;
 
 /// Fails if the file in the working directory sets a password command.
 ///

@@ -135,27 +135,26 @@ impl Settings {
             dialect: effective(layers, Key::Dialect, value::dialect)?,
             key_prefix: effective(layers, Key::Prefix, value::key_prefix)?,
             max_ttl: effective(layers, Key::MaxTtl, value::ttl)?,
-            distributed: effective(layers, Key::Distributed, value::switch)?.filter(|on| on.value),
+            distributed: enabled(layers, Key::Distributed)?,
             ttl: effective(layers, Key::Ttl, value::ttl)?,
             wait: wait(layers)?,
             connect_timeout: effective_value(layers, Key::ConnectTimeout, value::time_limit)?,
             claim: effective_value(layers, Key::Claim, value::time_limit)?,
             conflict_exit_code: effective_value(layers, Key::ConflictExitCode, value::code)?,
             foreign_exit_code: effective_value(layers, Key::ForeignExitCode, value::code)?,
-            on_lost: effective_value(layers, Key::OnLost, value::on_lost)?.unwrap_or(OnLost::Term),
+            on_lost: value_or_default(layers, Key::OnLost, value::on_lost)?,
             grace: effective(layers, Key::Grace, duration::parse)?,
             min_hold: effective(layers, Key::MinHold, value::min_hold)?,
             max_hold: effective(layers, Key::MaxHold, duration::parse)?,
             kill: switch(layers, Key::Kill)?,
-            forward_to: effective_value(layers, Key::ForwardTo, value::forward_to)?
-                .unwrap_or_default(),
+            forward_to: value_or_default(layers, Key::ForwardTo, value::forward_to)?,
             mode: mode::merge(layers)?,
             meta: meta(layers)?,
             label: effective_value(layers, Key::Label, value::label)?,
             export_token: switch(layers, Key::ExportToken)?,
             json: switch(layers, Key::Json)?,
             level: level(layers)?,
-            restart: effective_value(layers, Key::Restart, value::restart)?.unwrap_or_default(),
+            restart: value_or_default(layers, Key::Restart, value::restart)?,
             allow_unfenced: switch(layers, Key::AllowUnfenced)?,
             config: layers.first().map(|flags| flags.config.clone()).unwrap_or_default(),
             sources: Vec::new(),
@@ -191,6 +190,15 @@ fn effective_value<T>(
 ) -> Result<Option<T>, Failure> {
     let setting = effective(layers, key, read)?;
     Ok(setting.map(|setting| setting.value))
+}
+
+fn value_or_default<T: Default>(
+    layers: &[Layer],
+    key: Key,
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Result<T, Failure> {
+    let value = effective_value(layers, key, read)?;
+    Ok(value.unwrap_or_default())
 }
 
 /// Returns the stores of the first layer that names any. Layers are never combined.
@@ -233,7 +241,14 @@ fn password_source(layers: &[Layer]) -> Result<(Text, Text), Failure> {
 }
 
 fn switch(layers: &[Layer], key: Key) -> Result<bool, Failure> {
-    Ok(effective(layers, key, value::switch)?.is_some_and(|switch| switch.value))
+    let setting = enabled(layers, key)?;
+    Ok(setting.is_some())
+}
+
+/// Returns the effective setting of a switch, if it turns the switch on.
+fn enabled(layers: &[Layer], key: Key) -> Result<Option<Sourced<bool>>, Failure> {
+    let setting = effective(layers, key, value::switch)?;
+    Ok(setting.filter(|setting| setting.value))
 }
 
 /// `wait` and `no-wait` are one setting: the first layer that has either decides.
@@ -241,15 +256,15 @@ fn wait(layers: &[Layer]) -> Result<Option<Sourced<Duration>>, Failure> {
     let mut first = None;
     for layer in layers {
         let duration = layer.read(Key::Wait, duration::parse)?;
-        let never = layer.read(Key::NoWait, value::switch)?;
+        let no_wait = layer.read(Key::NoWait, value::switch)?;
 
-        if let Some(never) = never
-            && never.value
+        if let Some(no_wait) = no_wait
+            && no_wait.value
         {
             if duration.is_some() {
-                return Err(never.origin.fail("can't be used together with wait"));
+                return Err(no_wait.origin.fail("can't be used together with wait"));
             }
-            first.get_or_insert(Sourced { value: Duration::ZERO, origin: never.origin });
+            first.get_or_insert(Sourced { value: Duration::ZERO, origin: no_wait.origin });
         } else if let Some(duration) = duration {
             first.get_or_insert(duration);
         }
@@ -285,14 +300,18 @@ fn meta(layers: &[Layer]) -> Result<Vec<Sourced<(String, String)>>, Failure> {
         for pair in layer.meta() {
             let (key, text) =
                 value::meta(&pair.value).map_err(|message| pair.origin.fail(&message))?;
-            if own.iter().any(|known| known.value.0 == key) {
+            if has_key(&own, &key) {
                 return Err(pair.origin.fail(&format!("sets `{}` twice", key.escape_debug())));
             }
             own.push(Sourced { value: (key, text), origin: pair.origin.clone() });
         }
 
-        own.retain(|pair| pairs.iter().all(|known| known.value.0 != pair.value.0));
+        own.retain(|Sourced { value: (key, _), .. }| !has_key(&pairs, key));
         pairs.extend(own);
     }
     Ok(pairs)
+}
+
+fn has_key(pairs: &[Sourced<(String, String)>], wanted: &str) -> bool {
+    pairs.iter().any(|Sourced { value: (key, _), .. }| key == wanted)
 }

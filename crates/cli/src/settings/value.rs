@@ -39,9 +39,10 @@ impl Dialect {
 }
 
 /// What happens to the command when the lock is lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) enum OnLost {
     /// Stop the command before the lock can have another holder.
+    #[default]
     Term,
     /// Let the command continue.
     Ignore,
@@ -80,12 +81,14 @@ pub(super) fn stores(text: &str) -> Result<Vec<String>, String> {
     let mut rest = text;
     while let Some(start) = starts.pop() {
         let (before, url) = rest.split_at(start);
-        urls.push(store(url.trim_ascii_end())?);
+        let url = store(url.trim_ascii_end())?;
+        urls.push(url);
         rest = before;
     }
 
     let first = if urls.is_empty() { rest } else { rest.trim_ascii() };
-    urls.push(store(first)?);
+    let first = store(first)?;
+    urls.push(first);
     urls.reverse();
     Ok(urls)
 }

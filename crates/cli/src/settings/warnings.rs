@@ -7,7 +7,7 @@ use std::slice;
 
 use super::address::{same_store, sqlite_path};
 use super::parent::Parent;
-use super::{Dialect, Key, Layer, Origin, Settings, effective, mode, stores, value};
+use super::{Dialect, Key, Layer, Origin, Settings, effective, enabled, mode, stores, value};
 use crate::base::failure::Failure;
 
 /// Reports paths that depend on the working directory or expect shell expansion.
@@ -98,18 +98,24 @@ pub(super) fn local_overrides(
     local: &Layer,
     others: &[Layer],
 ) -> Result<Vec<String>, Failure> {
-    let store = stores(others)?.filter(|store| store.origin != Origin::ParentDefault);
-    let inherits = settings.inherited_store().is_some();
+    let other_store = stores(others)?;
+    let other_store = other_store.filter(|store| store.origin != Origin::ParentDefault);
+    let inherits_store = settings.inherited_store().is_some();
+    let ignores_local_store = inherits_store && !local.stores().is_empty();
+
     // Selecting a store also selects its default key format and mode. An inherited store is checked
     // against the parent's format in `nested_call` instead.
-    let chooser = store.as_ref().map(|store| &store.origin);
-    let format_chooser = if inherits { None } else { chooser };
+    let store_origin = other_store.as_ref().map(|store| &store.origin);
+    let default_format_origin = if inherits_store { None } else { store_origin };
+    let default_mode_origin = if ignores_local_store { None } else { store_origin };
 
     let mut warnings = Vec::new();
-    let mut warn = |what: &str, key: Key, chooser: Option<&Origin>| {
-        if let (Some(setting), Some(chooser)) = (local.get(key), chooser) {
+    let mut warn = |what: &str, key: Key, origin: Option<&Origin>| {
+        if let Some(setting) = local.get(key)
+            && let Some(origin) = origin
+        {
             warnings.push(format!(
-                "{} in the working directory changes the {what} selected by {chooser}, so calls \
+                "{} in the working directory changes the {what} selected by {origin}, so calls \
                  from other directories may not be excluded; choose with --config FILE or \
                  --no-config",
                 setting.origin
@@ -118,13 +124,12 @@ pub(super) fn local_overrides(
     };
 
     if let Some(used) = &settings.stores
-        && let Some(other) = &store
+        && let Some(other) = &other_store
         && used.origin != other.origin
         && !same_store(&used.value, &other.value)
     {
-        warn("store", Key::Store, chooser);
-    } else if let Some(required) = effective(others, Key::Distributed, value::switch)?
-        && required.value
+        warn("store", Key::Store, store_origin);
+    } else if let Some(required) = enabled(others, Key::Distributed)?
         && settings.distributed.is_none()
     {
         warn("kind of store", Key::Distributed, Some(&required.origin));
@@ -134,21 +139,21 @@ pub(super) fn local_overrides(
     let other_dialect = dialect.as_ref().map_or(Dialect::NATIVE, |dialect| dialect.value);
     if other_dialect.name() != settings.dialect_name() {
         let explicit = dialect.as_ref().map(|dialect| &dialect.origin);
-        warn("dialect", Key::Dialect, explicit.or(format_chooser));
+        warn("dialect", Key::Dialect, explicit.or(default_format_origin));
     }
 
     let prefix = effective(others, Key::Prefix, value::key_prefix)?;
-    if settings.unless_default_prefix(prefix.as_ref()) != settings.custom_prefix() {
+    let other_prefix = settings.unless_default_prefix(prefix.as_ref());
+    if other_prefix != settings.custom_prefix() {
         let explicit = prefix.as_ref().map(|prefix| &prefix.origin);
-        warn("key prefix", Key::Prefix, explicit.or(format_chooser));
+        warn("key prefix", Key::Prefix, explicit.or(default_format_origin));
     }
 
     if selects_other_mode(settings, others)
         && let Some((key, _)) = mode_setting(local)
     {
         let explicit = others.iter().find_map(mode_setting).map(|(_, origin)| origin);
-        let implied = if !inherits || local.stores().is_empty() { chooser } else { None };
-        warn("lock mode", key, explicit.or(implied));
+        warn("lock mode", key, explicit.or(default_mode_origin));
     }
 
     Ok(warnings)
@@ -163,7 +168,9 @@ fn selects_other_mode(settings: &Settings, others: &[Layer]) -> bool {
 
     // The other layers alone may be incomplete: `--permits` with the limit in the local file.
     let Ok(mode) = mode::merge(others) else { return false };
-    mode.map(|mode| mode.value) != settings.mode.as_ref().map(|mode| mode.value)
+    let other_mode = mode.map(|mode| mode.value);
+    let used_mode = settings.mode.as_ref().map(|mode| mode.value);
+    other_mode != used_mode
 }
 
 /// Returns the first setting of `layer` that affects the lock mode.
