@@ -454,7 +454,13 @@ pub fn chance() -> u32 {
 /// Returns a random part of `span`.
 #[must_use]
 pub fn jitter(span: Duration) -> Duration {
-    let fraction = f64::from(chance()) / f64::from(u32::MAX);
+    jitter_with(span, chance())
+}
+
+/// Works like [`jitter`], with a number that the caller has drawn from [`chance`].
+#[must_use]
+pub fn jitter_with(span: Duration, chance: u32) -> Duration {
+    let fraction = f64::from(chance) / f64::from(u32::MAX);
     span.mul_f64(fraction)
 }
 

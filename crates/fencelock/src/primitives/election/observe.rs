@@ -326,13 +326,11 @@ fn failure_pause(interval: Duration, failures: u32) -> Duration {
 
 /// Returns `pause` minus jitter, or a delay until just after the lease ends if that is shorter.
 fn next_poll_delay(pause: Duration, lease_end: Option<Duration>, chance: u32) -> Duration {
-    let share = f64::from(chance) / f64::from(u32::MAX);
-    let max_jitter = pause / 8;
-    let jitter = max_jitter.mul_f64(share);
+    let jitter = rt::jitter_with(pause / 8, chance);
     let mut delay = pause.saturating_sub(jitter);
 
     if let Some(left) = lease_end {
-        let margin = AFTER_LEASE_END.saturating_add(AFTER_LEASE_END.mul_f64(share));
+        let margin = AFTER_LEASE_END.saturating_add(rt::jitter_with(AFTER_LEASE_END, chance));
         delay = delay.min(left.saturating_add(margin));
     }
 

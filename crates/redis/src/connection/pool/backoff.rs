@@ -31,8 +31,7 @@ impl Backoff {
         let growth = 1 << failures.min(16);
         let longest = Self::PAUSE_MIN.saturating_mul(growth).min(Self::PAUSE_MAX);
         let half = longest / 2;
-        let random_fraction = f64::from(chance) / f64::from(u32::MAX);
-        half + half.mul_f64(random_fraction)
+        half + rt::jitter_with(half, chance)
     }
 
     pub(super) fn succeeded(&mut self) {
