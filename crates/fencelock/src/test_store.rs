@@ -2,12 +2,12 @@
 
 use std::{
     fmt, ptr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, Weak},
     task::{self, Poll, Waker},
 };
 
 use fencelock_core::{ForceReleaseRequest, Forced, LockName, LossReason, Moment};
-use fencelock_store::{Fault, FaultyStore, MemoryStore, Store, StoreErrorKind};
+use fencelock_store::{Fault, FaultyStore, MemoryStore, Store, StoreErrorKind, rt::IgnorePoison};
 
 use crate::{
     client::{Client, parse_name},
@@ -66,6 +66,7 @@ impl TestStore {
     pub fn client(&self) -> Client {
         let faults = FaultyStore::new(self.memory.new_client());
         let client = Client::with_store(Arc::new(faults.clone()));
+
         let mut connections = self.connections();
         connections.retain(|connection| connection.context.strong_count() > 0);
         connections.push(Connection { context: Arc::downgrade(client.context()), faults });
@@ -87,15 +88,22 @@ impl TestStore {
             Ok(name) => name,
             Err(error) => panic!("cannot lose this lock: {error}"),
         };
-        let contexts: Vec<_> =
-            self.connections().iter().filter_map(|it| it.context.upgrade()).collect();
+        let contexts: Vec<_> = self
+            .connections()
+            .iter()
+            .filter_map(|connection| connection.context.upgrade())
+            .collect();
+
         // List the leases first, because the release may grant the lock to a waiter.
         let mut leases = Vec::new();
         for context in &contexts {
-            let all = context.keeper.leases().into_iter();
-            let named = all.filter(|cell| cell.info.names.as_slice().contains(&name));
-            leases.extend(named.map(|cell| (context, cell)));
+            for cell in context.keeper.leases() {
+                if cell.info.names.as_slice().contains(&name) {
+                    leases.push((context, cell));
+                }
+            }
         }
+
         let was_held = self.force_release(name);
         for (context, cell) in leases {
             context.lose(&cell, LossReason::ExpiredAtStore);
@@ -130,19 +138,25 @@ impl TestStore {
     }
 
     fn connections(&self) -> MutexGuard<'_, Vec<Connection>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+        self.connections.lock().ignore_poison()
     }
 
     #[track_caller]
     fn faults(&self, client: &Client) -> FaultyStore<MemoryStore> {
-        let is_own = |it: &&Connection| ptr::eq(it.context.as_ptr(), Arc::as_ptr(client.context()));
-        let faults = self.connections().iter().find(is_own).map(|it| it.faults.clone());
-        faults.expect("the client must come from `client` on this `TestStore`")
+        let context = Arc::as_ptr(client.context());
+        for connection in self.connections().iter() {
+            if ptr::eq(connection.context.as_ptr(), context) {
+                return connection.faults.clone();
+            }
+        }
+
+        panic!("the client must come from `client` on this `TestStore`")
     }
 
     fn force_release(&self, name: LockName) -> bool {
         let request = ForceReleaseRequest::new(name);
         let mut forced = self.memory.force_release(&request, Moment::NEVER);
+
         // The memory store replies at the first poll.
         let reply = forced.as_mut().poll(&mut task::Context::from_waker(Waker::noop()));
         matches!(reply, Poll::Ready(Ok(reply)) if matches!(reply.answer, Forced::Removed(_)))
