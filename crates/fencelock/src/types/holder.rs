@@ -170,10 +170,10 @@ impl fmt::Display for HolderView {
             return f.write_str(&self.situation());
         }
 
-        match (&self.label, &self.host, self.pid) {
-            (Some(label), ..) => write!(f, "{}", display_safe(label))?,
-            (None, None, None) => write!(f, "an unknown holder")?,
-            _ => {}
+        if let Some(label) = &self.label {
+            write!(f, "{}", display_safe(label))?;
+        } else if self.host.is_none() && self.pid.is_none() {
+            write!(f, "an unknown holder")?;
         }
 
         let space = if self.label.is_some() { " " } else { "" };
