@@ -109,17 +109,18 @@ impl Config {
         }
 
         let hosts = hosts(&given)?;
-        let seconds = given.number::<i32>("connect_timeout")?;
-        let connect_timeout = match seconds {
+        let connect_seconds = given.number::<i32>("connect_timeout")?;
+        let connect_timeout = match connect_seconds {
             None => DEFAULT_CONNECT_TIMEOUT,
             Some(..=0) => Duration::MAX,
             Some(seconds) => Duration::from_secs(seconds.unsigned_abs().into()),
         };
 
         // The last host gets the request's own limit, unless the user has set one for connecting.
-        let slow_hosts =
-            if seconds.is_some() { hosts.len() } else { hosts.len().saturating_sub(1) };
-        let discovery = connect_timeout.saturating_mul(slow_hosts.try_into().unwrap_or(u32::MAX));
+        let timed_hosts =
+            if connect_seconds.is_some() { hosts.len() } else { hosts.len().saturating_sub(1) };
+        let timed_hosts = u32::try_from(timed_hosts).unwrap_or(u32::MAX);
+        let discovery = connect_timeout.saturating_mul(timed_hosts).min(DISCOVERY_MAX);
 
         let notify_hosts = notify_hosts(&given, &hosts)?;
         let passfile = match text("passfile") {
@@ -130,6 +131,9 @@ impl Config {
         let tls = Tls::new(&given, home)?;
         let request_timeout = given.duration("request_timeout")?;
         let tcp = Tcp::new(&given)?;
+        let application_name = text("application_name")
+            .or_else(|| text("fallback_application_name"))
+            .unwrap_or_else(|| "fencelock".into());
 
         Ok(Self {
             notify_hosts,
@@ -141,12 +145,10 @@ impl Config {
             passfile,
             channel_binding: channel_binding.unwrap_or(ChannelBinding::Prefer),
             tls,
-            application_name: text("application_name")
-                .or_else(|| text("fallback_application_name"))
-                .unwrap_or_else(|| "fencelock".into()),
+            application_name,
             options: text("options"),
             connect_timeout,
-            discovery: discovery.min(DISCOVERY_MAX),
+            discovery,
             request_timeout,
             tcp,
             schema: text("schema"),

@@ -99,15 +99,16 @@ fn add_query(found: &mut Parameters, query: &str) -> Result<(), StoreError> {
         }
 
         // Names are not decoded, so that whatever hides `password=` in a URL finds every password.
-        match (name, decode(value)?) {
+        let decoded = decode(value)?;
+        match name {
             // JDBC's spelling, which libpq also accepts.
-            ("ssl", value) if value == "true" => found.set("sslmode", "require".into()),
+            "ssl" if decoded == "true" => found.set("sslmode", "require".into()),
             // asyncpg's spelling.
-            ("ssl", value) if SSL_MODES.contains(&&*value) => found.set("sslmode", value),
-            (name, value) if parameters::tunes_another_client(name) => {
-                without_password(name, value)?;
+            "ssl" if SSL_MODES.contains(&decoded.as_str()) => found.set("sslmode", decoded),
+            _ if parameters::tunes_another_client(name) => {
+                without_password(name, decoded)?;
             }
-            (name, decoded) => {
+            _ => {
                 let Some(known) = parameters::known(name) else {
                     return Err(unknown(name, may_be_secret || query.contains('@')));
                 };

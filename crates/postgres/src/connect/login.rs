@@ -255,11 +255,11 @@ impl Login<'_> {
 
         let depends_on_tls = error::depends_on_tls(&error);
         let mut error = error::from_driver(config, error);
-        if let Err(ignored) = password
+        if let Err(passfile_problem) = password
             && error.kind() == StoreErrorKind::Denied
             && !depends_on_tls
         {
-            error = error.with_source(ignored);
+            error = error.with_source(passfile_problem);
         }
         Err(Failure { error, depends_on_tls })
     }

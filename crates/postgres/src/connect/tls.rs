@@ -196,7 +196,8 @@ impl ServerCertVerifier for Verifier {
         }
 
         if self.mode == Mode::VerifyFull {
-            let is_named = !self.roots.is_empty() && has_common_name(certificate, &name.to_str());
+            let has_own_roots = !self.roots.is_empty();
+            let is_named = has_own_roots && has_common_name(certificate, &name.to_str());
             if !is_named {
                 let parsed = ParsedCertificate::try_from(certificate)?;
                 verify_server_name(&parsed, name)?;

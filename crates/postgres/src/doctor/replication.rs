@@ -58,6 +58,9 @@ impl Replicas {
         let certain = (required - other_receivers).max(0);
         let candidates = standbys.max(named - other_receivers);
 
+        let waits_for_all_named = required >= named;
+        let possibly_confirming = confirming + hidden;
+
         if required == 0 && standbys == 0 {
             Check::ok(NAME, "no replica that could be promoted is connected")
         } else if required == 0 {
@@ -66,13 +69,13 @@ impl Replicas {
                 "replication is asynchronous, so a failover can lose locks",
                 "set synchronous_standby_names, and promote only a synchronous replica",
             )
-        } else if hidden > 0 && named <= required {
+        } else if hidden > 0 && waits_for_all_named {
             Check::unknown(
                 NAME,
                 "commits wait for synchronous replicas, but this role cannot see which ones those are",
                 "run this as a member of pg_monitor",
             )
-        } else if confirming + hidden < required {
+        } else if possibly_confirming < required {
             Check::fail(
                 NAME,
                 format!(

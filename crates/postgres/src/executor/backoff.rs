@@ -62,10 +62,13 @@ impl Backoff {
             return Admission::Refused;
         }
 
-        let Some((busy, _)) = self.replies.get(&token).filter(|(_, until)| now < *until) else {
-            return Admission::Send;
+        let busy = match self.replies.get(&token) {
+            Some((busy, until)) if now < *until => busy,
+            _ => return Admission::Send,
         };
-        if left > LAST_CHANCE || now < self.next_last_chance {
+
+        let gets_last_chance = left <= LAST_CHANCE && now >= self.next_last_chance;
+        if !gets_last_chance {
             return Admission::Replay(busy.clone());
         }
 

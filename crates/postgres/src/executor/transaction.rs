@@ -102,14 +102,14 @@ pub(crate) async fn run(
 
     // The wait for the rows may have outlasted a deadline.
     let now = session.settings.clock.now();
-    let on_time = batch.len();
+    let first_late = batch.len();
     batch.extend(late_releases);
 
     let mut replies = claim_and_apply(session, batch, &mut rows, now);
 
     // The server's time may predate a late request, whose caller would take that for a clock step.
     // Only releases may be late, because a lease must not count from before its request.
-    for reply in replies[on_time..].iter_mut().flatten() {
+    for reply in replies[first_late..].iter_mut().flatten() {
         reply.at = None;
     }
 
@@ -283,6 +283,7 @@ async fn send(session: &Session, changes: &Changes, backend: Backend) -> Result<
     let write = session.query(&session.settings.sql.write, &parameters);
     match commit::after(session, changes, write).await {
         Ok(mut results) => results.pop().ok_or_else(|| hidden_rows(session)),
+        // The statement divides by zero unless it has written every row.
         Err(error) if error.code() == Some(&SqlState::DIVISION_BY_ZERO) => {
             Err(hidden_rows(session))
         }

@@ -21,10 +21,15 @@ pub(crate) async fn page(
     }
 
     let limit = request.limit.clamp(1, ListRequest::MAX_LIMIT);
-    // Appending a zero byte gives the next possible name.
-    let after_cursor = request.cursor.map(|cursor| [cursor.as_bytes(), &[0]].concat());
     let highest = [&request.prefix[..], &[u8::MAX; LockName::MAX_BYTES]].concat();
-    let lowest = after_cursor.unwrap_or_default().max(request.prefix);
+    let lowest = match request.cursor {
+        Some(cursor) => {
+            // Appending a zero byte gives the next possible name.
+            let after_cursor = [cursor.as_bytes(), &[0]].concat();
+            after_cursor.max(request.prefix)
+        }
+        None => request.prefix,
+    };
     let sql_limit = i64::try_from(limit).unwrap_or(1);
     let now = session.settings.manual_time();
 

@@ -81,7 +81,9 @@ impl StuckRows {
             match state {
                 RowState::Unlocked => {}
                 RowState::LockedBy(locker) => {
-                    if previous.is_none_or(|blocker| blocker.is_locker(&locker)) {
+                    let has_changed_hands =
+                        previous.is_some_and(|blocker| !blocker.is_locker(&locker));
+                    if !has_changed_hands {
                         self.blockers.insert(name, Blocker::Locker(locker));
                     }
                 }

@@ -37,8 +37,10 @@ impl KnownRows {
         let names = changes.names.iter().map(Vec::as_slice);
         let records: HashMap<_, _> = names.zip(&changes.records).collect();
         for (name, row) in &rows.loaded {
-            let record = records.get(name.as_bytes()).and_then(|new| new.as_ref());
-            let record = record.unwrap_or(&row.record);
+            let record = match records.get(name.as_bytes()) {
+                Some(Some(changed)) => changed,
+                _ => &row.record,
+            };
             let version = written.get(name.as_bytes()).copied().unwrap_or(&row.version);
 
             let has_stored_queue = !row.queue.is_empty() && !written.contains_key(name.as_bytes());

@@ -57,8 +57,9 @@ impl Polls {
 
     /// Returns whether the `old` entry serves its waiter as well as the `new` one.
     fn covers(&self, old: &QueueEntry, new: &QueueEntry) -> bool {
-        let Some(&needed) = self.0.get(&new.token) else { return old == new };
-        if old.seen.saturating_add(old.live) < needed {
+        let Some(&needed_until) = self.0.get(&new.token) else { return old == new };
+        let live_until = old.seen.saturating_add(old.live);
+        if live_until < needed_until {
             return false;
         }
 

@@ -135,13 +135,14 @@ impl Rows {
         let mut request = Cow::Borrowed(request);
 
         // An entry that ends with its caller's wait must not outlive it by the wait for the row.
-        if let Some(mut place) = request.place
-            && request.listener.is_some()
-            && place.live < EnqueueRequest::LIVE
-        {
-            let waited = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
-            place.live = place.live.saturating_sub(Duration::from_millis(waited));
-            request.to_mut().place = Some(place);
+        if let Some(mut place) = request.place {
+            let ends_with_wait = request.listener.is_some() && place.live < EnqueueRequest::LIVE;
+            if ends_with_wait {
+                let whole_millis = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
+                let waited_rounded_down = Duration::from_millis(whole_millis);
+                place.live = place.live.saturating_sub(waited_rounded_down);
+                request.to_mut().place = Some(place);
+            }
         }
 
         if self.is_crowded {
