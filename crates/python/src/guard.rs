@@ -182,13 +182,16 @@ impl Guard {
             Holding::Closed | Holding::Released => return Ok(None),
         };
 
-        let convert = move |py: Python<'_>, released| match released {
-            Err(lost) if !is_failing => Err(error::convert(py, &lost)),
-            Err(lost) if !is_logged => {
-                log::warn(py, &lost.to_string())?;
-                Ok(py.None())
+        let convert = move |py: Python<'_>, released| {
+            if let Err(lost) = released {
+                if !is_failing {
+                    return Err(error::convert(py, &lost));
+                }
+                if !is_logged {
+                    log::warn(py, &lost.to_string())?;
+                }
             }
-            _ => Ok(py.None()),
+            Ok(py.None())
         };
         Operation::new(py, run, convert).map(Some)
     }

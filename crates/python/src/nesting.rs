@@ -198,7 +198,7 @@ pub(crate) fn check_tasks(py: Python<'_>, key: &Key) -> PyResult<()> {
             if has_room {
                 continue;
             }
-        } else if !lease.key.blocks(key, false) {
+        } else if matches!(lease.key.mode, Mode::Read) && matches!(key.mode, Mode::Read) {
             continue;
         }
 

@@ -163,7 +163,10 @@ impl Operation {
 
     fn block_thread(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let task = self.task(py)?;
-        let mut is_complete = py.detach(|| task.start(None) || task.wait());
+        let mut is_complete = py.detach(|| {
+            let completed_at_once = task.start(None);
+            completed_at_once || task.wait()
+        });
 
         while !is_complete {
             raise_pending(py)?;
