@@ -109,10 +109,10 @@ impl QuorumStoreBuilder {
         check_nodes(&self.nodes)?;
 
         let majority = count / 2 + 1;
-        let quorum = self.quorum.unwrap_or(majority);
-        if quorum < majority || quorum > count {
+        let needed = self.quorum.unwrap_or(majority);
+        if needed < majority || needed > count {
             return Err(config(format!(
-                "a quorum of {count} nodes is between {majority} and {count}, not {quorum}: fewer \
+                "a quorum of {count} nodes is between {majority} and {count}, not {needed}: fewer \
                  than a majority would allow two holders"
             )));
         }
@@ -135,7 +135,7 @@ impl QuorumStoreBuilder {
         let is_size_chosen = self.quorum.is_some();
         let policy = Policy { unverified: self.verify_max_ttl.into(), drift: self.drift };
         let quorum =
-            Quorum::new(self.nodes, quorum, self.node_timeout, max_ttl, quarantine, policy);
+            Quorum::new(self.nodes, needed, self.node_timeout, max_ttl, quarantine, policy);
 
         // Do not warn if the user chose the quorum size explicitly.
         if count == 2 && !is_size_chosen {

@@ -90,7 +90,9 @@ impl Node {
         // the address just now, so its uptime proves nothing.
         let since = match reply.started {
             Some(started) if started > previous_reply => {
-                started.saturating_add(Duration::from_secs(1)).min(now)
+                // The reported start is up to a second early.
+                let latest_start = started.saturating_add(Duration::from_secs(1));
+                latest_start.min(now)
             }
             _ => now,
         };

@@ -121,6 +121,7 @@ async fn choose_fence(
         Err(Disagreement::Refused(Refusal::FenceAhead))
             if round.results().iter().any(Option::is_none) =>
         {
+            // With a condition that never holds, this waits for every node.
             round.until(|_| false).await;
             round.follow_up(|votes| fence::agree(quorum, request, proposal, votes, by)).await
         }
@@ -303,7 +304,8 @@ impl Ballot {
             })
             .count();
         // A failed node may have that holder too.
-        shown.is_split = agreeing + failed(results) < self.quorum.needed;
+        let possibly_agreeing = agreeing + failed(results);
+        shown.is_split = possibly_agreeing < self.quorum.needed;
 
         let remaining = busy_replies(results).map(|busy| busy.holder.remaining).collect();
         let missing = self.quorum.needed.saturating_sub(count(results, is_granted));
@@ -334,7 +336,7 @@ impl Ballot {
     /// the release after the acquire.
     async fn roll_back(&self, round: &mut Round<Acquired>, entries: QueueEntries) {
         let quorum = &self.quorum;
-        let back = quorum.in_flight.begin_release(self.sweeping.request().token);
+        let open_release = quorum.in_flight.begin_release(self.sweeping.request().token);
         let suspects = suspects(round.results(), entries);
 
         // Pending replies go to `ended`.
@@ -346,7 +348,7 @@ impl Ballot {
 
         let is_suspect = |node: usize| suspects[node].is_some();
         let nodes = (0..suspects.len()).filter(|node| is_suspect(*node));
-        let late = Arc::new(Releasing::new(quorum, sweeping, back, nodes));
+        let late = Arc::new(Releasing::new(quorum, sweeping, open_release, nodes));
 
         quorum
             .ask_some(
