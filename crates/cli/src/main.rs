@@ -40,6 +40,7 @@ fn main() -> ExitCode {
         // A panic must not exit with a code that has another meaning.
         Ok(cli) => panic::catch_unwind(|| commands::execute(cli.command))
             .unwrap_or_else(|_| Err(Failure::silent(Exit::Internal.code()))),
+        // The parser returns `--help` and `--version` as errors.
         Err(error) if !error.use_stderr() => view::print(&error.to_string()).map(|()| 0),
         Err(error) => {
             let arguments: Vec<String> =

@@ -61,20 +61,20 @@ pub(crate) fn shown(names: &Names) -> String {
 pub(crate) fn shell_words<'n>(names: impl IntoIterator<Item = &'n LockName> + Clone) -> String {
     // A name that is displayed with escapes can only be passed in hexadecimal.
     let is_text = |name: &LockName| name.as_str().is_some_and(|text| text == name.to_string());
-    let is_hex = !names.clone().into_iter().all(is_text);
+    let all_text = names.clone().into_iter().all(is_text);
     let words: Vec<String> = names
         .into_iter()
-        .map(|name| if is_hex { to_hex(name.as_bytes()) } else { quoted(&name.to_string()) })
+        .map(|name| if all_text { quoted(&name.to_string()) } else { to_hex(name.as_bytes()) })
         .collect();
 
-    let words_begin = if is_hex {
+    let prefix = if !all_text {
         "--name-hex "
     } else if words.iter().any(|word| word.starts_with('-')) {
         "-- "
     } else {
         ""
     };
-    format!("{words_begin}{}", words.join(" "))
+    format!("{prefix}{}", words.join(" "))
 }
 
 /// Quotes a word for the shell, if necessary.

@@ -15,15 +15,16 @@ pub(crate) fn redact(text: &str) -> Cow<'_, str> {
     passwords.sort_by_key(|password| password.start);
 
     let mut out = String::new();
-    let mut copied = 0;
+    let mut consumed = 0;
     for password in passwords {
-        if password.start > copied {
-            out.push_str(&text[copied..password.start]);
+        let extends_last_mask = password.start <= consumed;
+        if !extends_last_mask {
+            out.push_str(&text[consumed..password.start]);
             out.push_str("***");
         }
-        copied = copied.max(password.end);
+        consumed = consumed.max(password.end);
     }
-    Cow::Owned(out + &text[copied..])
+    Cow::Owned(out + &text[consumed..])
 }
 
 /// Returns a path for a message, unless it looks like a misplaced connection string.
@@ -45,8 +46,9 @@ fn authority_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
 
         let (user_info, _) = url.rsplit_once('@')?;
         let (_user, password) = user_info.split_once(':')?;
-        let end = start + user_info.len();
-        Some(end - password.len()..end)
+        let password_end = start + user_info.len();
+        let password_start = password_end - password.len();
+        Some(password_start..password_end)
     })
 }
 

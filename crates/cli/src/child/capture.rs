@@ -59,6 +59,7 @@ fn read(child: &mut Child, timeout: Duration, bytes_max: u64) -> io::Result<(Vec
             count => bytes.extend_from_slice(&chunk[..count]),
         }
 
+        // The output is complete once `WRAPPER` has appended the code between two NULs.
         let parts: Vec<_> = bytes.splitn(3, |byte| *byte == 0).collect();
         if let [output, code, _] = parts[..] {
             let Ok(code) = String::from_utf8_lossy(code).parse() else {

@@ -37,10 +37,14 @@ pub(super) fn execute(arguments: &Doctor) -> Result<u8, Failure> {
     let settings = settings(&context);
     let status = report.status();
     let output = if context.settings.json {
-        let settings = settings.into_iter().map(|line| Check::ok("setting", line));
         let mut guarantee = Check::ok("guarantee", report.guarantee);
         guarantee.status = status;
-        settings.chain(report.checks).chain([guarantee]).map(|check| json(&check)).collect()
+
+        let mut checks: Vec<_> =
+            settings.into_iter().map(|line| Check::ok("setting", line)).collect();
+        checks.extend(report.checks);
+        checks.push(guarantee);
+        checks.iter().map(json).collect()
     } else {
         format!("{}\n\n{report}\n", settings.join("\n"))
     };

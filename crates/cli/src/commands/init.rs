@@ -41,7 +41,7 @@ struct Line {
 
 impl Line {
     /// Prints the result if `--json` is set.
-    fn print(&self, context: &Context) -> Result<(), Failure> {
+    fn print_if_json(&self, context: &Context) -> Result<(), Failure> {
         if !context.settings.json {
             return Ok(());
         }
@@ -173,7 +173,7 @@ fn create_table(context: &Context) -> Result<u8, Failure> {
     let store = context.store.label(node);
     let line = Line { store, state, max_ttl_ms: None, counts_in_ms: None, error };
 
-    line.print(context)?;
+    line.print_if_json(context)?;
     result?;
 
     if !context.settings.json {
@@ -200,7 +200,7 @@ fn refuse(context: &Context, store: String, peer: &Peer) -> Result<u8, Failure> 
     );
 
     let line = Line { store, state: "refused", max_ttl_ms: None, counts_in_ms: None, error: None };
-    line.print(context)?;
+    line.print_if_json(context)?;
     context.console.error(&text);
     Ok(Exit::Busy.code())
 }
@@ -260,10 +260,11 @@ fn report(
         }
     };
 
-    line.print(context)?;
+    line.print_if_json(context)?;
+    let was_refused = result.is_ok() && code.is_some();
     if result.is_err() {
         context.console.error(&text);
-    } else if code.is_some() {
+    } else if was_refused {
         context.console.error(&format!("{}: {text}", line.store));
     } else if !context.settings.json {
         view::print(&format!("{}: {text}\n", line.store))?;

@@ -46,10 +46,10 @@ async fn revoke(context: &Context, client: &Client, names: &Names) -> Result<u8,
 
     match reply {
         Revoked::Requested(holder) => {
-            print(context, client, name, Some(&holder))?;
+            print_if_json(context, client, name, Some(&holder))?;
             let who = view::describe_holders(&holder);
             let Some(wait) = wait else {
-                print_text(context, &format!("asked {who} to release lock `{name}` [{store}]"))?;
+                print_if_text(context, &format!("asked {who} to release lock `{name}` [{store}]"))?;
                 return Ok(0);
             };
 
@@ -67,7 +67,7 @@ async fn revoke(context: &Context, client: &Client, names: &Names) -> Result<u8,
         }
         Revoked::Released => {
             if let Some(holder) = unattended_holders(context, client, name).await? {
-                print(context, client, name, Some(&holder))?;
+                print_if_json(context, client, name, Some(&holder))?;
                 return Err(Failure::new(
                     Exit::Busy,
                     format!(
@@ -79,15 +79,15 @@ async fn revoke(context: &Context, client: &Client, names: &Names) -> Result<u8,
                 ));
             }
 
-            print(context, client, name, None)?;
-            print_text(context, &format!("lock `{name}` was released [{store}]"))?;
+            print_if_json(context, client, name, None)?;
+            print_if_text(context, &format!("lock `{name}` was released [{store}]"))?;
             Ok(0)
         }
         Revoked::WasFree => {
             refuse_other_dialects(context, name).await?;
             context.warn_of_missing_table();
-            print(context, client, name, None)?;
-            print_text(context, &format!("lock `{name}` is free; nothing to revoke [{store}]"))?;
+            print_if_json(context, client, name, None)?;
+            print_if_text(context, &format!("lock `{name}` is free; nothing to revoke [{store}]"))?;
             Ok(0)
         }
         Revoked::Unattended(holder) => Err(unattended(context, name, &holder, &store)),
@@ -149,7 +149,7 @@ async fn refused(
 }
 
 /// Prints the lock and its remaining holder if `--json` is set.
-fn print(
+fn print_if_json(
     context: &Context,
     client: &Client,
     name: &LockName,
@@ -167,6 +167,6 @@ fn print(
     view::print(&record.to_line())
 }
 
-fn print_text(context: &Context, message: &str) -> Result<(), Failure> {
+fn print_if_text(context: &Context, message: &str) -> Result<(), Failure> {
     if context.settings.json { Ok(()) } else { view::print(&format!("{message}\n")) }
 }

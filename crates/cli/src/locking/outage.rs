@@ -44,7 +44,9 @@ impl Outage {
 
         // Alternating causes must not postpone the first report.
         let since = if self.is_reported() { cause_began } else { began };
-        if self.reported == Some(cause) || now.duration_since(since) < REPORT_AFTER {
+        let is_repeat = self.reported == Some(cause);
+        let is_brief = now.duration_since(since) < REPORT_AFTER;
+        if is_repeat || is_brief {
             return false;
         }
 

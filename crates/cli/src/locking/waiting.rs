@@ -335,18 +335,18 @@ impl Waiting {
         let busy_name = if self.name_count > 1 { format!("`{}`", busy.name) } else { what.clone() };
 
         let mut place = String::new();
-        let mut rank = String::new();
+        let mut short_place = String::new();
         if let Some(position) = busy.position {
             place = format!(", position {} of {}", position.place, position.waiting);
-            rank = format!(" ({}/{})", position.place, position.waiting);
+            short_place = format!(" ({}/{})", position.place, position.waiting);
         }
 
         let short = format!("waiting for {what}{place}: {which}held by {holder}");
         vec![
             format!("{short}{} [{store}]", since(busy.holder.since)),
             short,
-            format!("waiting for {busy_name}{rank}: {holder}"),
-            format!("waiting{rank} for {holder}"),
+            format!("waiting for {busy_name}{short_place}: {holder}"),
+            format!("waiting{short_place} for {holder}"),
         ]
     }
 

@@ -46,7 +46,7 @@ impl Lease<'_> {
     /// Follows the lease. Never returns; the caller drops the future when the command ends.
     pub(super) async fn follow(&self) {
         let mut deadline = self.guard.deadline();
-        let mut doubtful = false;
+        let mut term_at_reached = false;
         let mut revoke_seen = false;
 
         // Avoid the cost of subscribing for a short command.
@@ -70,9 +70,11 @@ impl Lease<'_> {
                     deadline = changed;
                     self.renewed(deadline);
                 }
-                () = self.clock.sleep_until(term_at), if !doubtful => {
-                    doubtful = true;
-                    if self.guard.max_hold_end().is_some_and(|limit| deadline >= limit) {
+                () = self.clock.sleep_until(term_at), if !term_at_reached => {
+                    term_at_reached = true;
+                    let max_hold_end = self.guard.max_hold_end();
+                    let is_last_lease = max_hold_end.is_some_and(|end| deadline >= end);
+                    if is_last_lease {
                         self.max_hold_reached(deadline);
                     } else {
                         self.renewal_overdue(deadline);

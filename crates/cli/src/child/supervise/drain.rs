@@ -76,21 +76,23 @@ impl Supervisor<'_> {
 
     /// Records the processes that outlived the command, and stops them unless a stop is under way.
     fn stop_left_behind(&mut self, living: usize, is_forced: bool) {
-        let is_first = self.drain.left_behind == 0;
-        if is_first {
+        let is_first_scan = self.drain.left_behind == 0;
+        if is_first_scan {
             self.drain.left_behind = living;
         }
-        if self.kill_at.is_some() || self.killed {
+
+        let is_already_stopping = self.kill_at.is_some() || self.killed;
+        if is_already_stopping {
             return;
         }
 
         let grace = Some(Deadline::after(Clock::Monotonic, self.controls.left_behind_grace));
-        if is_first {
+        if is_first_scan {
             (self.controls.notice)(Notice::LeftBehind(living));
         }
         if is_forced {
             self.begin_stop(grace);
-        } else if is_first {
+        } else if is_first_scan {
             self.drain.kill_group_at = grace;
             self.signal(Signal::TERM);
         }

@@ -13,8 +13,8 @@ const PID_BYTES: usize = 11;
 pub(in crate::child) struct Environ {
     /// `NAME=value` strings, each ending in NUL.
     entries: Vec<Vec<u8>>,
-    /// How many of the last entries end in [`PID_BYTES`] zeros.
-    pid_entries: usize,
+    /// The entries from this index on end in [`PID_BYTES`] zeros.
+    first_pid_entry: usize,
     /// One slot per entry and a final null. `AtomicPtr` has a pointer's layout, and is `Send`.
     pointers: Vec<AtomicPtr<c_char>>,
 }
@@ -35,7 +35,7 @@ impl Environ {
 
         let length_with_null = entries.len() + 1;
         let pointers = (0..length_with_null).map(|_| AtomicPtr::default()).collect();
-        Self { entries, pid_entries: pid_variables.len(), pointers }
+        Self { entries, first_pid_entry: variables.len(), pointers }
     }
 
     /// Makes this the environment of the process, without allocating.
@@ -43,7 +43,7 @@ impl Environ {
     /// # Safety
     /// The process must have one thread, and exec or exit before `self` is dropped.
     pub(super) unsafe fn install(&mut self) -> io::Result<()> {
-        for entry in self.entries.iter_mut().rev().take(self.pid_entries) {
+        for entry in self.entries.iter_mut().skip(self.first_pid_entry) {
             if let Some(room) = entry.last_chunk_mut::<PID_BYTES>() {
                 write!(room.as_mut_slice(), "{}", std::process::id())?;
             }

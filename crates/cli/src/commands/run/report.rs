@@ -109,9 +109,13 @@ impl<'a> Report<'a> {
             _ => None,
         };
 
-        let names = self.arguments.names.iter();
+        let mut names = Vec::with_capacity(self.arguments.names.len());
+        for name in &self.arguments.names {
+            names.push(redact(&name.to_string_lossy()).into_owned());
+        }
+
         let line = Line {
-            names: names.map(|name| redact(&name.to_string_lossy()).into_owned()).collect(),
+            names,
             outcome: progress.outcome,
             exit_code,
             wait_ms: millis(progress.wait),

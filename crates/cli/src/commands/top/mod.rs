@@ -101,7 +101,7 @@ async fn interact(
                 screen = None;
                 child::suspend()?;
             }
-            signal => return Ok(signal),
+            Some(signal) => return Ok(Some(signal)),
         }
 
         let screen = match &mut screen {

@@ -138,8 +138,10 @@ fn lines_of(text: &str, stores: usize) -> Vec<&str> {
         if trimmed.len() == stores {
             return trimmed.to_vec();
         }
+
         let has_gaps = trimmed.iter().any(|line| is_blank(line));
-        if all.len() == stores && !has_gaps {
+        let only_last_stores_are_blank = all.len() == stores && !has_gaps;
+        if only_last_stores_are_blank {
             return all;
         }
     }

@@ -42,7 +42,8 @@ pub(super) fn interpose(wrapper: Pid, mut reports: &PipeWriter) -> io::Result<()
     let _ = rustix::process::chdir(c"/");
     let _ = set_parent_process_death_signal(Some(Signal::CHILD));
     let _ = reports.write_all(&command.as_raw_pid().to_ne_bytes());
-    close_from(0, [reports.as_raw_fd(); 2]);
+    let keep = [reports.as_raw_fd(); 2];
+    close_from(0, keep);
 
     report_until_orphaned(wrapper, command, reports);
 

@@ -122,7 +122,8 @@ impl ProcTree {
             }
             // The wrapper inherits a killed reaper's children. Its older children are unrelated.
             let birth = |process: &Process| (process.started, process.pid.as_raw_pid());
-            is_wrapper && process.parent == Some(wrapper) && birth(process) > birth(&reaper)
+            let is_younger_than_reaper = birth(process) > birth(&reaper);
+            is_wrapper && process.parent == Some(wrapper) && is_younger_than_reaper
         };
         Ok(with_descendants(&table, |process| is_adopted(process) || self.is_in_group(process)))
     }
@@ -158,19 +159,22 @@ impl Tree for ProcTree {
     }
 
     fn living(&mut self, scope: Scope) -> usize {
+        // An uncertain count must not be zero, so that the caller keeps waiting.
+        const UNCERTAIN: usize = 1;
+
         if let Some(reaper) = self.live_reaper()
             && reaper.parent != Some(self.lineage.wrapper)
         {
             // An orphaned reaper exits after its last descendant, unless it is suspended.
             let _ = kill_process(reaper.pid, Signal::CONT);
-            return 1;
+            return UNCERTAIN;
         }
 
-        let Some(members) = self.scan(scope) else { return 1 };
+        let Some(members) = self.scan(scope) else { return UNCERTAIN };
         let living = members.iter().filter(|process| process.is_alive).count();
         // A process can fork and exit during a scan. The next scan then differs.
         if living == 0 && self.scan(scope) != Some(members) {
-            return 1;
+            return UNCERTAIN;
         }
         living
     }
