@@ -110,11 +110,13 @@ async fn renew(
     batch: &[RenewRequest],
     by: Moment,
 ) -> StoreResult<Vec<Renewed>> {
+    const LATER: &[u8] = b"l";
+
     driver::renew(executor, batch, by, tagged::renewed, |part| {
         let names = part.iter().flat_map(|request| request.names.iter());
         let arguments = 1 + 4 * part.len();
         let mut call = executor.script_on(&MOVE, names, arguments, 64 * part.len());
-        call.arg(b"l");
+        call.arg(LATER);
         for request in part {
             call.arg(request.names.len());
             call.arg(&member(&request.token));
@@ -131,8 +133,10 @@ async fn shorten(
     request: &ShortenRequest,
     by: Moment,
 ) -> StoreResult<Shortened> {
+    const NEARER: &[u8] = b"n";
+
     let mut call = executor.script(&MOVE, &request.names, 5, 64);
-    call.arg(b"n").arg(request.names.len());
+    call.arg(NEARER).arg(request.names.len());
     call.arg(&member(&request.token));
     call.arg(request.ttl.as_millis());
     call.arg(tagged::reader_argument(None));

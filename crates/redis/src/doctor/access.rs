@@ -76,8 +76,8 @@ async fn permissions(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     for key in keys::required(setup) {
         let refused = denied(server, commands, &key.name).await?;
         // `TIME` takes no key, so it is allowed even if the key is not.
-        let is_barred =
-            commands.split(' ').all(|command| command == "time" || refused.contains(&command));
+        let mut keyed_commands = commands.split(' ').filter(|command| *command != "time");
+        let is_barred = keyed_commands.all(|command| refused.contains(&command));
         if is_barred {
             barred.push(key);
         }

@@ -32,13 +32,15 @@ pub(super) async fn rejoin(primary: &Server, replicas: &[Server]) -> Option<Chec
         return None;
     }
 
-    let mut passwords = Vec::new();
+    let mut queries = Vec::new();
     for replica in replicas {
-        passwords.push(setting(replica, "requirepass"));
-        passwords.push(setting(replica, "masterauth"));
+        queries.push(setting(replica, "requirepass"));
+        queries.push(setting(replica, "masterauth"));
     }
-    passwords.push(setting(primary, "requirepass"));
-    let has_no_password = join_all(passwords).await.iter().flatten().all(String::is_empty);
+    queries.push(setting(primary, "requirepass"));
+
+    let passwords = join_all(queries).await;
+    let has_no_password = passwords.into_iter().flatten().all(|password| password.is_empty());
     if has_no_password {
         return None;
     }

@@ -41,7 +41,8 @@ pub(super) fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Check> {
 fn restart_safety(setup: &Setup<'_>, server: &Server, has_aof: bool) -> Check {
     let guard = guard_form(setup);
     let awaits_disk = matches!(setup.url.acknowledge.level, Acknowledge::Disk { .. });
-    if !awaits_disk && guard.is_some_and(|form| form != Form::Durable) {
+    let guard_covers_restarts = guard.is_some_and(|form| form != Form::Durable);
+    if guard_covers_restarts && !awaits_disk {
         return Check::ok(PERSISTENCE, "the restart guard covers leases lost in a restart");
     }
 

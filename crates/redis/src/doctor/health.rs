@@ -30,14 +30,8 @@ pub(super) fn version(server: &Server) -> Option<Check> {
     let (product, version) = server.product()?;
     let major_minor = server.version()?;
     let is_too_old = major_minor < (7, 0);
-    let imitation = [("Dragonfly", "dragonfly_version"), ("Kvrocks", "kvrocks_version")]
-        .iter()
-        .find_map(|(name, field)| {
-            let own_version = server.reported(field)?;
-            Some(format!("{name} {own_version}"))
-        });
 
-    Some(match imitation {
+    Some(match imitation(server) {
         None if is_too_old => {
             Check::fail(NAME, format!("{product} {version} is too old"), SUPPORTED)
         }
@@ -48,6 +42,16 @@ pub(super) fn version(server: &Server) -> Option<Check> {
         }
         Some(name) => Check::warn(NAME, format!("{name} is not supported"), SUPPORTED),
     })
+}
+
+/// Returns the real name and version of a server that imitates Redis.
+fn imitation(server: &Server) -> Option<String> {
+    for (name, field) in [("Dragonfly", "dragonfly_version"), ("Kvrocks", "kvrocks_version")] {
+        if let Some(version) = server.reported(field) {
+            return Some(format!("{name} {version}"));
+        }
+    }
+    None
 }
 
 pub(super) fn role(setup: &Setup<'_>, server: &Server) -> Option<Check> {

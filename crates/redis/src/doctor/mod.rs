@@ -72,16 +72,17 @@ impl Setup<'_> {
         if let (Some(assigned), Some(node)) = (members.assigned_slots, primaries.first()) {
             checks.push(cluster::slots(assigned, node));
         }
-        let current = primaries.iter().map(|primary| self.primary(primary));
-        checks.extend(join_all(current).await.concat());
+        let primary_checks = primaries.iter().map(|primary| self.primary(primary));
+        checks.extend(join_all(primary_checks).await.concat());
 
         if !members.replicas.is_empty() {
-            let demoted = primaries.iter().map(|primary| credentials::rejoin(primary, &replicas));
-            checks.extend(join_all(demoted).await.into_iter().flatten());
+            let rejoin_checks =
+                primaries.iter().map(|primary| credentials::rejoin(primary, &replicas));
+            checks.extend(join_all(rejoin_checks).await.into_iter().flatten());
         }
 
-        let promoted = replicas.iter().map(|replica| self.replica(replica, &replicas));
-        checks.extend(join_all(promoted).await.concat());
+        let replica_checks = replicas.iter().map(|replica| self.replica(replica, &replicas));
+        checks.extend(join_all(replica_checks).await.concat());
 
         let condition = self.condition(&checks, !members.replicas.is_empty());
         Diagnosis::new(checks, condition)
@@ -170,7 +171,7 @@ impl Setup<'_> {
     }
 
     fn condition(&self, checks: &[Check], has_replicas: bool) -> String {
-        let is_open =
+        let is_flagged =
             |name| checks.iter().any(|check| check.name == name && check.status != Status::Ok);
         let awaits_replicas = matches!(
             self.url.acknowledge.level,
@@ -178,17 +179,17 @@ impl Setup<'_> {
         );
 
         let mut risks = Vec::new();
-        if is_open("persistence") {
+        if is_flagged("persistence") {
             risks.push("a server restarts or loses data");
         } else {
             risks.push("a server loses data");
         }
-        if is_open("eviction") {
+        if is_flagged("eviction") {
             risks.push("a key is evicted");
         }
         if awaits_replicas {
             risks.push("a replica that did not acknowledge is promoted");
-        } else if has_replicas || is_open("acknowledgement") {
+        } else if has_replicas || is_flagged("acknowledgement") {
             risks.push("a failover drops the latest grants");
         }
 

@@ -41,8 +41,11 @@ pub(super) async fn discover(setup: &Setup<'_>, service: &Service) -> Members {
         }
     }
 
-    let support = |vote: &Vote| votes.iter().filter(|other| other.primary == vote.primary).count();
-    let Some(leading) = votes.iter().max_by_key(|vote| support(vote)) else { return members };
+    let count_agreeing =
+        |vote: &Vote| votes.iter().filter(|other| other.primary == vote.primary).count();
+    let Some(leading) = votes.iter().max_by_key(|vote| count_agreeing(vote)) else {
+        return members;
+    };
     members.checks.push(agreement(service, leading, &votes));
 
     let failovers = votes.iter().map(|vote| failover(&vote.sentinel, service));
@@ -161,7 +164,8 @@ async fn peers(setup: &Setup<'_>, service: &Service, asked: &Server, votes: &[Vo
         Ok(vote) => failover(&vote.sentinel, service).await,
         Err(check) => check.tolerated(),
     };
-    join_all(omitted.take(PEERS_MAX).map(check).collect::<Vec<_>>()).await
+    let checks: Vec<_> = omitted.take(PEERS_MAX).map(check).collect();
+    join_all(checks).await
 }
 
 /// Checks that Sentinel would promote a replica, and one that has the acknowledged grants.
@@ -196,9 +200,9 @@ async fn promotion(
 
     let required = match setup.url.acknowledge.level {
         Acknowledge::None => 0,
-        Acknowledge::Replicas(replicas) | Acknowledge::Disk { replicas } => replicas.into(),
+        Acknowledge::Replicas(replicas) | Acknowledge::Disk { replicas } => usize::from(replicas),
     };
-    let awaits_only_some = (1..healthy.len()).contains(&required);
+    let awaits_only_some = required > 0 && required < healthy.len();
     let priorities_differ = healthy.iter().any(|replica| priority(replica) != priority(healthy[0]));
     // Sentinel compares priorities before it compares replication offsets.
     if awaits_only_some && priorities_differ {
@@ -263,11 +267,12 @@ async fn failover(sentinel: &Server, service: &Service) -> Check {
 
     let peers = sentinel.advice.command(&format!("SENTINEL SENTINELS {}", quoted(&service.name)));
     let fix = format!("run at least three connected Sentinels; see {peers}");
+    let has_too_few_peers = matches!(field(&state, "num-other-sentinels"), Some("0" | "1"));
     match quorum {
         Err(error) if error.starts_with("NOQUORUM") => {
             Check::warn(FAILOVER, format!("{address}: {error}"), fix)
         }
-        _ if matches!(field(&state, "num-other-sentinels"), Some("0" | "1")) => {
+        _ if has_too_few_peers => {
             Check::warn(FAILOVER, format!("{address}: there are fewer than three Sentinels"), fix)
         }
         Err(error) => Check::unknown(

@@ -193,14 +193,15 @@ impl Rounds {
 
             let next_is_due = async {
                 let mut due = Moment::NEVER;
+                // This ends when the most urgent grant is due, or when the queue closes.
                 while let Some(Some(grant)) = clock.timeout_at(due, queue.recv()).await {
                     due = due.min(grant.start_by);
                     grants.push(grant);
                 }
             };
 
-            let has_ended = rt::first(&mut round, next_is_due).await.is_some();
-            if !has_ended {
+            let round_has_ended = rt::first(&mut round, next_is_due).await.is_some();
+            if !round_has_ended {
                 rt::try_spawn(round);
             }
 

@@ -246,12 +246,12 @@ impl Executor {
     where
         F: Future<Output = StoreResult<Vec<Renewed>>>,
     {
-        let (part, mut rest) = batch.split_at(Self::part(batch));
+        let (part, mut rest) = batch.split_at(Self::chunk_length(batch));
         let mut reply = step(part).await?;
 
         while !rest.is_empty() {
-            let (part, left) = rest.split_at(Self::part(rest));
-            rest = left;
+            let (part, after) = rest.split_at(Self::chunk_length(rest));
+            rest = after;
             match step(part).await {
                 Ok(next) => {
                     reply.answer.extend(next.answer);
@@ -267,7 +267,7 @@ impl Executor {
     }
 
     /// Returns the length of the next chunk: at least one lease, however many names it has.
-    fn part(batch: &[RenewRequest]) -> usize {
+    fn chunk_length(batch: &[RenewRequest]) -> usize {
         let mut keys = 0;
         for (index, request) in batch.iter().enumerate() {
             keys += request.names.len();

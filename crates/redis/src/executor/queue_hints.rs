@@ -39,10 +39,8 @@ impl QueueHints {
 
         // FNV-1a is sufficient, because collisions are harmless.
         let mut hash = FNV_OFFSET_BASIS;
-        for name in names.iter().take(1) {
-            for byte in name.as_bytes() {
-                hash = (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
-            }
+        for byte in names.first().as_bytes() {
+            hash = (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
         }
 
         let bytes = hash.to_be_bytes();

@@ -61,13 +61,15 @@ pub(crate) async fn scan(
             read(&response.value).map_err(|invalid| executor.decode_error(invalid))?;
         names.extend(keys.iter().filter_map(|key| executor.keys.name(key)));
 
-        let next = match (cursor, position.server) {
-            (0, None) => None,
-            (0, Some((slot, _))) => {
-                Position::of_server(executor, slot.saturating_add(1), by).await?
-            }
-            (cursor, server) => Some(Position { cursor, server }),
+        let has_more_keys = cursor != 0;
+        let next = if has_more_keys {
+            Some(Position { cursor, server: position.server })
+        } else if let Some((lowest_slot, _)) = position.server {
+            Position::of_server(executor, lowest_slot.saturating_add(1), by).await?
+        } else {
+            None
         };
+
         match next {
             Some(next) if names.is_empty() && executor.clock.now() < skip_until => position = next,
             next => {

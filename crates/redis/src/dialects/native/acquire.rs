@@ -132,7 +132,8 @@ fn push_options(call: &mut Request, executor: &Executor, request: &AcquireReques
     }
 
     // A bundle never queues, so it needs the rest only for fencing tokens.
-    if sends_fences || request.reserve > 0 { call.mark() } else { after_deadline }
+    let bundle_needs_all = sends_fences || request.reserve > 0;
+    if bundle_needs_all { call.mark() } else { after_deadline }
 }
 
 /// Appends the TTL, listener, flags and metadata.

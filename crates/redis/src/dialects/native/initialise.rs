@@ -67,7 +67,7 @@ pub(crate) async fn initialise(
 ) -> StoreResult<Initialised> {
     // Fetch the run ID and uptime. This store's restart guard does not apply here.
     let server_info = fetch_server_info(executor, by).await?;
-    let left = server_info.uptime.map(|uptime| restart_guard::left(max_ttl, uptime));
+    let guard_left = server_info.uptime.map(|uptime| restart_guard::left(max_ttl, uptime));
 
     let mut call = Request::script(&SCRIPT, 1, (5, 256)).admission(Admission::Any);
     call.arg(&executor.keys.own(restart_guard::MARKER));
@@ -88,10 +88,10 @@ pub(crate) async fn initialise(
         b'n' => Ok(Initialised::Blank),
         b'r' => {
             const UNKNOWN: u64 = 9_999_999_999_999_999;
-            let since = fields.time()?;
-            let counts_in = match since.as_micros() {
-                UNKNOWN => left.unwrap_or_default(),
-                _ => since.saturating_since(at),
+            let counts_from = fields.time()?;
+            let counts_in = match counts_from.as_micros() {
+                UNKNOWN => guard_left.unwrap_or_default(),
+                _ => counts_from.saturating_since(at),
             };
             Ok(Initialised::Restarted { counts_in })
         }

@@ -76,7 +76,7 @@ async fn step(executor: &Executor, part: &[RenewRequest], by: Moment) -> StoreRe
 }
 
 /// Returns whether a batch with mixed parameters repeats a token, and so must not be reordered.
-fn has_repeats(batch: &[RenewRequest]) -> bool {
+fn must_keep_order(batch: &[RenewRequest]) -> bool {
     let first = batch.first().and_then(plain_parameters);
     let is_one_plain_group =
         first.is_some() && batch.iter().all(|request| plain_parameters(request) == first);
@@ -119,7 +119,7 @@ impl<'a> RenewalBatch<'a> {
     pub(super) fn new(part: &'a [RenewRequest]) -> Self {
         let asked = part.iter().enumerate().map(|(index, request)| Lease { request, index });
         let mut leases: Vec<_> = asked.collect();
-        if has_repeats(part) {
+        if must_keep_order(part) {
             return Self { leases, plain: 0 };
         }
 
@@ -158,11 +158,11 @@ impl<'a> RenewalBatch<'a> {
             call.arg(&ttl_digits(request.ttl));
             call.arg(retain_ms(request.retain).as_bytes());
 
-            let mut start = [0; HELD.len() + Token::HEX_CHARACTERS];
-            start[..HELD.len()].copy_from_slice(HELD);
+            let mut record_prefix = [0; HELD.len() + Token::HEX_CHARACTERS];
+            record_prefix[..HELD.len()].copy_from_slice(HELD);
             for Lease { request, .. } in group {
-                start[HELD.len()..].copy_from_slice(&request.token.to_hex());
-                call.arg(&start);
+                record_prefix[HELD.len()..].copy_from_slice(&request.token.to_hex());
+                call.arg(&record_prefix);
             }
         }
 
@@ -219,10 +219,14 @@ impl<'a> RenewalBatch<'a> {
             }
             previous = number;
 
-            let lease = self.leases.get(number - 1).ok_or(INVALID)?;
+            // The script numbers the leases from 1.
+            let position = number - 1;
+            let lease = self.leases.get(position).ok_or(INVALID)?;
             let letter = result.letter()?;
             answers[lease.index] = decode(letter, result, at, refused)?;
-            if number > self.plain {
+
+            let is_plain = position < self.plain;
+            if !is_plain {
                 unanswered -= 1;
             }
         }

@@ -180,10 +180,11 @@ async fn one(
     }
 
     let token = format.value(&request.token);
-    let reply = tagged::read(executor, &response, |value| {
-        bytes(value).map(|value| format.is(value, &token))
+    let was_ours = tagged::read(executor, &response, |value| {
+        let stored = bytes(value)?;
+        Ok(format.is(stored, &token))
     })?;
-    Box::pin(held(format, executor, request, reply.answer, by)).await
+    Box::pin(held(format, executor, request, was_ours.answer, by)).await
 }
 
 /// Handles a key that was already set, by this token if `was_ours`. Reading its TTL takes a second

@@ -181,6 +181,7 @@ async fn set_limit(
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b's', [before]) => {
             let before = number(before)?;
+            // The script returns -1 if there was no count.
             let before = u32::try_from(before).ok();
             Ok(LimitSet::Set { before, used: 0 })
         }

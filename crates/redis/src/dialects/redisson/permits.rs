@@ -197,8 +197,10 @@ async fn set_limit(
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b's', [before, used]) => {
             let before = number(before)?;
+            // The script returns -1 if there was no limit.
+            let before = u32::try_from(before).ok();
             let used = amount(used)?;
-            Ok(LimitSet::Set { before: u32::try_from(before).ok(), used })
+            Ok(LimitSet::Set { before, used })
         }
         (b'f', [_, word]) => {
             let type_name = bytes(word)?;
