@@ -25,16 +25,16 @@ pub(crate) async fn diagnose(quorum: &Quorum, request: &DiagnoseRequest, by: Mom
         }
     }
 
-    let is_durable =
-        checks.iter().all(|check| check.name != "persistence" || check.status == Status::Ok);
+    let mut persistence = checks.iter().filter(|check| check.name == "persistence");
+    let is_durable = persistence.all(|check| check.status == Status::Ok);
     checks.extend([distinct(quorum), majority(quorum, &votes)]);
     checks.extend(max_ttl(quorum));
 
+    let data_loss = if is_durable { "is flushed" } else { "restarts, is flushed" };
     let condition = format!(
-        "and available while {} of {} nodes are up, unless a node {}is flushed or its clock jumps",
+        "and available while {} of {} nodes are up, unless a node {data_loss} or its clock jumps",
         quorum.needed,
-        quorum.nodes.len(),
-        if is_durable { "" } else { "restarts, " }
+        quorum.nodes.len()
     );
     Diagnosis::new(checks, condition)
 }

@@ -53,9 +53,10 @@ pub(crate) async fn exchange_token(
         quorum.ask(asked, by, late, |store, request, by| store.exchange_token(request, by));
 
     let spare = quorum.spare();
-    let refused = |results: &[_]| count(results, |answer| !is_granted(answer));
+    let count_refused = |results: &[_]| count(results, |answer| !is_granted(answer));
     let is_won = |results: &[_]| count(results, is_granted) >= quorum.needed;
-    round.until(|results| is_won(results) || refused(results) + failed(results) > spare).await;
+    let cannot_win = |results: &[_]| count_refused(results) + failed(results) > spare;
+    round.until(|results| is_won(results) || cannot_win(results)).await;
 
     if is_won(round.results()) {
         return match grant(quorum, request, &mut round, by).await {
@@ -70,9 +71,9 @@ pub(crate) async fn exchange_token(
         };
     }
 
-    round.until(|results| refused(results) > spare).await;
+    round.until(|results| count_refused(results) > spare).await;
     let results = round.results();
-    if refused(results) <= spare {
+    if count_refused(results) <= spare {
         // A majority may have exchanged it. A retry with the same token finds out.
         let describe =
             |answer: &Exchanged| if is_granted(answer) { "exchanged" } else { "not held" };

@@ -49,19 +49,19 @@ impl Healing {
         let Self { quorum, renewed, .. } = &self;
 
         // Use half of the majority's lease. The rest allows for clock error and delays.
-        let stands = self.sent.saturating_add(renewed.ttl.as_duration() / 2);
-        let by = quorum.node_by(quorum.clock.now(), stands);
+        let held_until = self.sent.saturating_add(renewed.ttl.as_duration() / 2);
+        let by = quorum.node_by(quorum.clock.now(), held_until);
         let Some(mut request) = self.request(by).await else { return };
 
         let node = &quorum.nodes[self.node];
         if node.store.capabilities().store_time {
-            request.deadline = node.latest_at(stands);
+            request.deadline = node.latest_at(held_until);
         }
         if self.open.is_releasing() || quorum.is_closed() {
             return;
         }
 
-        let by = quorum.node_by(quorum.clock.now(), stands);
+        let by = quorum.node_by(quorum.clock.now(), held_until);
         let healed = node.ask(node.store.heal(&request, by)).await;
         match &healed {
             Ok(reply) if reply.answer == Healed::Healed => {

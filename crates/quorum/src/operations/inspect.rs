@@ -75,12 +75,14 @@ pub(crate) async fn list(
     };
 
     let locks = inspect_page(quorum, &page, by).await?;
-    let next_node = at.node + 1;
+
+    let nodes_visited = at.node + 1;
+    let nodes_listed = nodes_visited.saturating_sub(at.missing);
     let next = match page.next {
         Some(cursor) => Some(ListCursor { cursor: Some(cursor), ..at }),
         // A lock that none of `needed` nodes listed is free.
-        None if next_node >= quorum.needed + at.missing => None,
-        None => Some(ListCursor { node: next_node, ..at }),
+        None if nodes_listed >= quorum.needed => None,
+        None => Some(ListCursor { node: at.node + 1, missing: at.missing, cursor: None }),
     };
     let cursor = next.map(|next| next.write());
     Ok(Reply::new(Page::new(locks, cursor)))
@@ -193,11 +195,13 @@ pub(crate) async fn force_release(
         Forced::Foreign(kind) => Inspection::Foreign(kind.clone()),
         _ => Inspection::Free { fencing_token: None },
     });
-    Ok(Reply::new(match merged {
+
+    let answer = match merged {
         Inspection::Held(holder) => Forced::Removed(holder),
         Inspection::Foreign(kind) => Forced::Foreign(kind),
         Inspection::Free { .. } | _ => Forced::WasFree,
-    }))
+    };
+    Ok(Reply::new(answer))
 }
 
 /// Merges the replies to another operation, each converted to an inspection by `view`.
@@ -227,16 +231,16 @@ pub(crate) async fn revoke(
     let late = Arc::new(Ignored);
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.revoke(request, by));
-    let requested = |results: &[_]| count(results, |reply| matches!(reply, Revoked::Requested(_)));
-    round
-        .until(|results| requested(results) >= quorum.needed || failed(results) > quorum.spare())
-        .await;
+    let is_requested = |reply: &Revoked| matches!(reply, Revoked::Requested(_));
+    let is_won = |results: &[_]| count(results, is_requested) >= quorum.needed;
+    round.until(|results| is_won(results) || failed(results) > quorum.spare()).await;
 
     let results = round.results();
     if answered(results) < quorum.needed {
         return Err(no_quorum(quorum, results, outcome(results), |_| "answered"));
     }
 
+    let requested = count(results, is_requested);
     let unattended = count(results, |reply| matches!(reply, Revoked::Unattended(_)));
     let merged = merge_as(quorum, results, |answer| match answer {
         Revoked::Requested(holder) | Revoked::Unattended(holder) => {
@@ -246,10 +250,11 @@ pub(crate) async fn revoke(
         _ => Inspection::Free { fencing_token: None },
     });
 
-    Ok(Reply::new(match merged {
-        Inspection::Held(holder) if unattended > requested(results) => Revoked::Unattended(holder),
+    let answer = match merged {
+        Inspection::Held(holder) if unattended > requested => Revoked::Unattended(holder),
         Inspection::Held(holder) => Revoked::Requested(holder),
         Inspection::Foreign(kind) => Revoked::Foreign(kind),
         Inspection::Free { .. } | _ => Revoked::WasFree,
-    }))
+    };
+    Ok(Reply::new(answer))
 }

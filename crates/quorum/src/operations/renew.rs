@@ -51,6 +51,7 @@ pub(crate) async fn renew(
 
     let is_allowed = |request: &RenewRequest| request.ttl <= quorum.max_ttl;
     let allowed: Vec<_> = batch.iter().filter(|request| is_allowed(request)).cloned().collect();
+    // If every request exceeds the limit, fail with the first one's error.
     if allowed.is_empty()
         && let Some(refused) = batch.first()
     {
@@ -200,7 +201,7 @@ impl Renewal {
         let quorum = &self.quorum;
         let renewed = &self.batch[lease];
         let _back = quorum.in_flight.begin_release(renewed.token);
-        let suspect = |node: usize| match &results[node] {
+        let may_hold = |node: usize| match &results[node] {
             Some(Ok(reply)) => !matches!(reply.answer.get(lease), Some(Renewed::NotHeld(_))),
             Some(Err(_)) | None => true,
         };
@@ -219,7 +220,7 @@ impl Renewal {
             by,
             sweeping,
             |store, request, by| store.release(request, by),
-            suspect,
+            may_hold,
         );
         round.send_off().await;
     }

@@ -104,6 +104,7 @@ impl<A: Send + 'static> Round<A> {
             if output.is_pending() {
                 for call in calls.iter_mut().flatten() {
                     if let Poll::Ready(ended) = call.as_mut().poll(context) {
+                        // `results` is borrowed, so the call keeps its result for the next poll.
                         *call = Box::pin(ready(ended));
                     }
                 }

@@ -212,11 +212,11 @@ pub(crate) async fn raise(
             |store, request, by| store.raise_fence(request, by),
             |node| !is_excluded(node),
         );
-        let raised = |results: &[_]| count(results, |answer| *answer == Raised::Raised);
-        round.until(|results| raised(results) >= quorum.needed).await;
+        let is_raised = |answer: &Raised| *answer == Raised::Raised;
+        round.until(|results| count(results, is_raised) >= quorum.needed).await;
 
         let results = round.results();
-        if raised(results) >= quorum.needed {
+        if count(results, is_raised) >= quorum.needed {
             return Ok(number);
         }
         if count(results, |answer| *answer == Raised::Refused(Refusal::FenceAhead)) > 0 {

@@ -41,26 +41,29 @@ pub(crate) fn is_decided(quorum: &Quorum, views: &Views) -> bool {
 
 /// Returns the state of the lock on the quorum as a whole.
 pub(crate) fn merge(quorum: &Quorum, views: &Views) -> Inspection {
-    if free(quorum, views) < quorum.needed {
-        let leading = leading(views);
-        if let Some(kind) = foreign(views).next()
-            && (leading.is_empty() || foreign(views).count() > quorum.spare())
-        {
-            return Inspection::Foreign(kind.clone());
-        }
-
-        if !leading.is_empty() {
-            let silent = quorum.nodes.len() - answered(views);
-            let may_have_majority = leading.len() + silent >= quorum.needed;
-            let holder = if may_have_majority {
-                identified(quorum, leading)
-            } else {
-                unidentified(quorum, views)
-            };
-            return Inspection::Held(holder);
-        }
+    if free(quorum, views) >= quorum.needed {
+        return merge_free(views);
     }
 
+    let leading = leading(views);
+    if let Some(kind) = foreign(views).next()
+        && (leading.is_empty() || foreign(views).count() > quorum.spare())
+    {
+        return Inspection::Foreign(kind.clone());
+    }
+    if leading.is_empty() {
+        return merge_free(views);
+    }
+
+    let silent = quorum.nodes.len() - answered(views);
+    let may_have_majority = leading.len() + silent >= quorum.needed;
+    let holder =
+        if may_have_majority { identified(quorum, leading) } else { unidentified(quorum, views) };
+    Inspection::Held(holder)
+}
+
+/// Describes a free lock, with the highest fencing token that any node has.
+fn merge_free(views: &Views) -> Inspection {
     let fences = answers(views).filter_map(|(_, view)| match view {
         Inspection::Free { fencing_token } => *fencing_token,
         Inspection::Held(holder) => holder.last_fence.max(holder.fencing_token),
@@ -139,6 +142,7 @@ fn leading(views: &Views) -> Vec<&Holder> {
 
 /// Combines one or more views of the same holder into the hold count and ttl that a majority has.
 fn identified(quorum: &Quorum, mut views: Vec<&Holder>) -> Holder {
+    // In descending order, this position has the highest value that a majority reaches.
     let last_needed = quorum.needed.min(views.len()) - 1;
     views.sort_by_key(|view| Reverse(holds(view)));
     let mut holder = views[last_needed].clone();
