@@ -31,6 +31,7 @@ pub(super) fn split(text: &str, port: u16) -> Result<(Vec<(String, u16)>, Url), 
         return Err(config(format!("the Redis URL lists more than {HOSTS_MAX} hosts")));
     }
 
+    // `Url` accepts only one host, so a placeholder stands for the list.
     let single_host = format!("redis://{credentials}several{tail}");
     let url = Url::parse(&single_host).map_err(|_| invalid_hosts())?;
     Ok((hosts, url))

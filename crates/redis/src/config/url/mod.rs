@@ -322,14 +322,15 @@ impl Query {
         let valid = &[valid, &acknowledge::SETTINGS, &network::SETTINGS, &common].concat();
 
         let query = url.query().unwrap_or_default();
+        let scheme_allows_tls = valid.contains(&"ssl");
         let mut pairs: Vec<(String, String)> = Vec::new();
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             let key = aliases::standard_key(key);
 
-            let is_in_scheme = !is_for_tls(key) || valid.contains(&"ssl");
+            let is_misplaced = is_for_tls(key) && !scheme_allows_tls;
             let mut is_accepted = valid.contains(&key);
-            if !is_accepted && is_in_scheme {
+            if !is_accepted && !is_misplaced {
                 is_accepted = ignored::accepts(key, value)?;
             }
             if !is_accepted {

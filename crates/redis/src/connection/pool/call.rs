@@ -297,11 +297,11 @@ impl<'a> Call<'a> {
 
         let server_info = session.server_info().await;
         if let Some(replica) = server_info.untrusted_replica(request) {
-            if !is_redirection(&value) {
-                let failure = self.replica_failure(session, replica).await;
-                return Err(SendError::Unusable(failure));
+            if is_redirection(&value) {
+                return Ok(Response::new(value, server_info, by_text, session));
             }
-            return Ok(Response::new(value, server_info, by_text, session));
+            let failure = self.replica_failure(session, replica).await;
+            return Err(SendError::Unusable(failure));
         }
 
         // An old server may understand a request by chance; it must not hold a lock.

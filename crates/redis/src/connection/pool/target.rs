@@ -114,26 +114,26 @@ impl Target {
     pub(super) fn missing_prerequisite(&self) -> Option<StoreError> {
         let dialled = self.dialled().clone();
         // One Sentinel with an address is enough to proceed.
-        let is_needless = matches!(dialled, Endpoint::Sentinels(_)) && self.router.has_reports();
+        let has_sentinel = matches!(dialled, Endpoint::Sentinels(_)) && self.router.has_reports();
 
-        let (step, is_starting) = match dns::unresolved(&dialled, &self.server.url.network) {
-            Some((host, is_starting)) if !is_needless => {
-                (format!("the DNS lookup of {host}"), is_starting)
-            }
-            _ => {
-                let provider = self.server.url.provider.as_ref()?;
-                let lookup = provider.lookup();
-                if !lookup.is_starting() {
-                    return None;
-                }
-                ("the credentials provider".to_owned(), true)
-            }
-        };
+        if let Some((host, is_starting)) = dns::unresolved(&dialled, &self.server.url.network)
+            && !has_sentinel
+        {
+            let error = self.no_result_yet(&format!("the DNS lookup of {host}"));
+            return Some(if is_starting { error.pending() } else { error });
+        }
 
+        let provider = self.server.url.provider.as_ref()?;
+        if provider.lookup().is_starting() {
+            return Some(self.no_result_yet("the credentials provider").pending());
+        }
+        None
+    }
+
+    fn no_result_yet(&self, step: &str) -> StoreError {
         let message =
             format!("{} could not be reached in time: {step} has no result yet", self.server.at);
-        let error = StoreError::unavailable(message);
-        Some(if is_starting { error.pending() } else { error })
+        StoreError::unavailable(message)
     }
 
     /// Returns whether a slow first DNS lookup or credentials fetch has only just ended.

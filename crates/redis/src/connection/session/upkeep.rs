@@ -38,7 +38,7 @@ pub(super) async fn heartbeat(session: Weak<Session>, network: Network) {
         };
 
         let quiet = session.quiet_for();
-        pause = interval.checked_sub(quiet).unwrap_or(interval);
+        pause = if quiet <= interval { interval - quiet } else { interval };
         if quiet < interval || session.subscribers().is_empty() {
             continue;
         }
@@ -62,6 +62,7 @@ pub(super) async fn reauthenticate(session: Weak<Session>, url: RedisUrl, mut du
 
     loop {
         let left = due.saturating_since(rt::boottime_now());
+        // Back off while the refresh stays due, as it does after a failure.
         pause = if left > PAUSE_MIN { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
         rt::sleep(left.max(pause)).await;
 

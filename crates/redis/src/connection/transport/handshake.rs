@@ -64,7 +64,7 @@ pub(crate) async fn connect(
         provided = Some(credentials);
     }
 
-    let mut refetch = url.provider.as_ref();
+    let mut has_refetched = false;
     loop {
         let url = with_credentials(url, provided.as_ref());
         let start = rt::boottime_now();
@@ -81,12 +81,13 @@ pub(crate) async fn connect(
         };
 
         // The credentials may have been rotated since they were fetched.
-        let provider = match refetch.take() {
-            Some(provider) if failure.kind == StoreErrorKind::Denied => provider,
+        let provider = match &url.provider {
+            Some(provider) if failure.kind == StoreErrorKind::Denied && !has_refetched => provider,
             _ => return Err(allow_for_rotation(failure, &url)),
         };
         let fresh = provider.lookup().fresh().await.map_err(no_credentials)?;
         provided = Some(fresh);
+        has_refetched = true;
 
         let is_unchanged = with_credentials(&url, provided.as_ref()) == url;
         if is_unchanged {

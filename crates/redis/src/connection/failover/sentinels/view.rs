@@ -138,6 +138,7 @@ impl View {
 
     /// Follows the newest configuration. Keeps the previous decision if there are no reports.
     fn decide(&mut self) {
+        // `max_by_key` picks the last of equals, so `rev` lets the first Sentinel win a tie.
         // Everything after the phase only matters if the Sentinels hide their epochs.
         let newest = self.reports().rev().max_by_key(|&(report, switched)| {
             let votes = self.reports().filter(|(other, _)| other.primary == report.primary).count();

@@ -35,7 +35,8 @@ pub(super) fn spawn(shared: &Arc<Shared>, address: Address, id: Option<String>) 
             let now = rt::boottime_now();
             shared.update(|view| view.fail(&address, failure, now));
 
-            if id.is_some() {
+            let was_discovered = id.is_some();
+            if was_discovered {
                 let is_removed = shared.update(|view| view.remove_if_gone(&address, now));
                 if is_removed {
                     return;
@@ -70,7 +71,7 @@ async fn watch(
     }
     discover(shared, peers);
 
-    let mut discovered = rt::boottime_now();
+    let mut discovered_at = rt::boottime_now();
     let mut is_due = false;
     loop {
         shared.update(|view| view.report(address, report.clone(), rt::boottime_now()));
@@ -79,9 +80,9 @@ async fn watch(
         let poll = async {
             if !is_due {
                 rt::sleep(period).await;
-                if rt::boottime_now().saturating_since(discovered) >= HEARTBEAT {
+                if rt::boottime_now().saturating_since(discovered_at) >= HEARTBEAT {
                     discover(shared, client.peers().await);
-                    discovered = rt::boottime_now();
+                    discovered_at = rt::boottime_now();
                 }
             }
             client.report(Some(&report), &mut promotion).await

@@ -45,6 +45,14 @@ struct Alarm {
     timer: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
+/// Why the task stopped dispatching replies.
+enum Dispatched {
+    /// No complete reply is left in the buffer.
+    All,
+    /// The portion is used up, and more replies may be ready.
+    Portion,
+}
+
 impl IoTask {
     /// Fits a few dozen replies. The buffer grows for a longer one.
     const RECEIVE_BYTES: usize = 4 * 1024;
@@ -122,10 +130,10 @@ impl IoTask {
     fn receive(&mut self, context: &mut Context<'_>) -> Poll<Broken> {
         loop {
             match self.dispatch() {
-                Ok(true) => {}
+                Ok(Dispatched::All) => {}
                 // Yield to the woken tasks, so that the server works on their next requests while
                 // the remaining replies are dispatched.
-                Ok(false) => {
+                Ok(Dispatched::Portion) => {
                     context.waker().wake_by_ref();
                     return Poll::Pending;
                 }
@@ -149,15 +157,15 @@ impl IoTask {
         }
     }
 
-    /// Dispatches complete replies and compacts the buffer. Returns `false` if more may be ready.
-    fn dispatch(&mut self) -> Result<bool, Broken> {
+    /// Dispatches complete replies and compacts the buffer.
+    fn dispatch(&mut self) -> Result<Dispatched, Broken> {
         let mut answered = 0;
         while answered < Self::PORTION && self.taken < self.filled {
             let unread = &self.received[self.taken..self.filled];
             let decoded = self.decoder.read(unread).map_err(|Malformed| Broken::Malformed)?;
             let Some((value, length)) = decoded else {
                 self.make_room();
-                return Ok(true);
+                return Ok(Dispatched::All);
             };
             self.taken += length;
 
@@ -174,10 +182,10 @@ impl IoTask {
         }
 
         if self.taken < self.filled {
-            return Ok(false);
+            return Ok(Dispatched::Portion);
         }
         self.make_room();
-        Ok(true)
+        Ok(Dispatched::All)
     }
 
     fn make_room(&mut self) {

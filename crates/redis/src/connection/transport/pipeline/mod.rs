@@ -91,9 +91,10 @@ impl Pipeline {
         let was_idle = state.is_idle();
         let alarm_before = state.alarm;
         let slot = state.add(request, due, asking);
+        let needs_new_timer = state.alarm != alarm_before;
 
         // On an idle connection, writing directly is faster than waking the task.
-        let may_write = was_idle && !asking && state.alarm == alarm_before;
+        let may_write = was_idle && !asking && !needs_new_timer;
         let is_written = may_write && state.write_at_once();
         let io_task = if is_written { None } else { state.idle.take() };
         drop(state);

@@ -76,6 +76,7 @@ impl Shared {
         let mut wakers = Vec::with_capacity(bundle.len());
         for single in bundle.requests() {
             match answers.next() {
+                // The server rejected the bundle, or the script left this request to be sent alone.
                 None | Some(Value::Int(0)) => state.repeat(&single),
                 Some(response) => {
                     if let Some(waker) = state.complete(single.slot, response) {
