@@ -63,7 +63,8 @@ pub(crate) async fn by_number(
     };
 
     // The holds of a re-entrant mutex all have one number, so they end together like a single lease.
-    if holder.sharing.is_some_and(|sharing| sharing.owner.is_none()) {
+    let has_separate_shares = holder.sharing.is_some_and(|sharing| sharing.owner.is_none());
+    if has_separate_shares {
         let request = ShareRequest::new(inspect.name, number, action);
         let reply = one_shot::write(context, |by| context.store.if_shared(&request, by));
         return reply.await.map_err(named);

@@ -60,6 +60,7 @@ pub(crate) async fn revoke_within(
     };
 
     let names = Names::one(name.clone());
+    let failed = |error| Error::from_non_acquire(error).with_lock(&names, &context.display);
     let request = InspectRequest::new(name);
     let mut pause = FIRST_PAUSE;
 
@@ -77,17 +78,13 @@ pub(crate) async fn revoke_within(
             Ok(Some(Inspection::Held(seen))) if !is_over(&holder, &seen) => holder = seen,
             Ok(_) => return Ok(Revoked::Released),
             Err(error) if error.is_transient() => failure = Some(error),
-            Err(error) => {
-                return Err(Error::from_non_acquire(error).with_lock(&names, &context.display));
-            }
+            Err(error) => return Err(failed(error)),
         }
 
         if context.clock.now() >= end {
             return match failure {
                 None => Ok(Revoked::Requested(holder)),
-                Some(error) => {
-                    Err(Error::from_non_acquire(error).with_lock(&names, &context.display))
-                }
+                Some(error) => Err(failed(error)),
             };
         }
     }

@@ -159,7 +159,8 @@ where
 
         // A later attempt can fail quickly because it shares a connection that has now timed out.
         let now = context.clock.now();
-        let took = now.saturating_since(sent.max(context.last_pending()));
+        let timed_from = sent.max(context.last_pending());
+        let took = now.saturating_since(timed_from);
         if took >= shortest_timeout(context, cause) {
             has_timed_out = true;
         }

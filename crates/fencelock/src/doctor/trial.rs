@@ -64,11 +64,8 @@ async fn lock(client: &Client, name: &LockName, ttl: Duration) -> Result<Check, 
     let mut mutex = client.mutex(name).ttl(ttl);
     if !modes.exclusive {
         if !modes.permits {
-            return Ok(Check::unknown(
-                NAME,
-                "this dialect has no locks",
-                "check with another dialect",
-            ));
+            let fix = "check with another dialect";
+            return Ok(Check::unknown(NAME, "this dialect has no locks", fix));
         }
         mutex = client.semaphore(name, 1).permits(1).ttl(ttl);
     }
@@ -87,12 +84,13 @@ async fn lock(client: &Client, name: &LockName, ttl: Duration) -> Result<Check, 
 
     let renewed = guard.renew(ttl).await;
     let released = guard.try_release().await;
-    Ok(match (renewed, released) {
+    let check = match (renewed, released) {
         (Err(error), _) => Check::fail(NAME, format!("renewal failed: {error}"), REPAIR),
         (_, Err(error)) => Check::fail(NAME, format!("release failed: {error}"), REPAIR),
         (_, Ok(Released::Held)) => {
             Check::ok(NAME, format!("acquired, renewed and released {name}"))
         }
         (_, Ok(other)) => Check::fail(NAME, format!("release returned {other:?}"), REPAIR),
-    })
+    };
+    Ok(check)
 }

@@ -43,7 +43,7 @@ pub(super) async fn send_release(
     // Held until the reply, so that the next attempt with the same value is sent after it.
     let _latest = match context.reused.latest(request) {
         None => None,
-        Some(latest) => match Box::pin(context.clock.timeout_at(by, latest.lock_owned())).await {
+        Some(mutex) => match Box::pin(context.clock.timeout_at(by, mutex.lock_owned())).await {
             Some(latest) if *latest == request.token => Some(latest),
             Some(_) => return Ok(Reply::new(Released::Taken)),
             None => return Err(StoreError::unknown(REQUEST_IN_FLIGHT)),
@@ -72,22 +72,22 @@ async fn keep(
     renewal.unattended = true;
     let reply = context.renew(&renewal, by).await.result?;
 
-    let answered = |answer| {
-        let answered = Reply::new(answer).with_incarnation(reply.incarnation.clone());
+    let reply_with = |answer| {
+        let untimed = Reply::new(answer).with_incarnation(reply.incarnation.clone());
         match reply.at {
-            Some(at) => answered.at(at),
-            None => answered,
+            Some(at) => untimed.at(at),
+            None => untimed,
         }
     };
     let remaining = match reply.answer {
         Renewed::Extended { remaining, .. } => remaining,
-        Renewed::NotHeld(why) => return Ok(answered(ended(&why))),
+        Renewed::NotHeld(why) => return Ok(reply_with(ended(&why))),
         _ => {
             return Err(StoreError::unknown("the store could not confirm that it keeps the lease"));
         }
     };
     if remaining <= ttl.as_duration() {
-        return Ok(answered(Released::Held));
+        return Ok(reply_with(Released::Held));
     }
 
     let ttl = rest(min_hold_end, context.clock.now()).unwrap_or(Ttl::MIN);
@@ -133,7 +133,8 @@ pub(crate) fn release_unconfirmed(context: &Arc<Context>, job: Job, window: Opti
     let request = job.request().clone();
     let now = context.clock.now();
     let timeouts = context.timeouts_at(now);
-    let due = timeouts.single(now.saturating_add(timeouts.expected_reply()));
+    let reply_expected_at = now.saturating_add(timeouts.expected_reply());
+    let due = timeouts.single(reply_expected_at);
     let backup = context.keeper.push_backup(job, due);
 
     let context = Arc::clone(context);

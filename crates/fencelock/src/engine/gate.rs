@@ -375,8 +375,9 @@ impl<P: Policy> SlotHandle<P> {
 
         let mut state = self.gate.state();
         let lane = P::lane(waiter) as usize;
-        let is_known = state.lanes[lane].contains_key(&self.number);
-        if !is_known && !state.slots.contains_key(&self.number) {
+        let is_waiting = state.lanes[lane].contains_key(&self.number);
+        let is_joining = !is_waiting && !state.slots.contains_key(&self.number);
+        if is_joining {
             state.joined = true;
             if !is_first_poll {
                 state.rejoined = true;
@@ -414,7 +415,8 @@ impl<P: Policy> SlotHandle<P> {
     pub(crate) async fn keep_during<F: Future + Unpin>(&self, mut future: F) -> F::Output {
         poll_fn(|cx| {
             let poll = Pin::new(&mut future).poll(cx);
-            if (poll.is_pending() || P::ORDERED) && !self.gate.is_forked() {
+            let must_report = poll.is_pending() || P::ORDERED;
+            if must_report && !self.gate.is_forked() {
                 self.gate.change(|state| {
                     state.clear_starting(self.number);
 

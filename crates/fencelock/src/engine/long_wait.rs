@@ -43,15 +43,17 @@ impl LongWait {
         let silence = context.settings.warn_after.saturating_mul(Wait::SILENCE);
         let next = now.saturating_add(silence);
         let silenced_until = context.silent_until.note_unless(names, next, |until| now < *until);
-        self.due = silenced_until.unwrap_or(next);
-
-        if silenced_until.is_none() {
-            let waited = rounded(now.saturating_since(self.since));
-            let cause = cause();
-            tracing::warn!(
-                lock = %names, store = %context.display, %waited, %cause,
-                "still waiting for a lock"
-            );
+        if let Some(until) = silenced_until {
+            self.due = until;
+            return;
         }
+
+        self.due = next;
+        let waited = rounded(now.saturating_since(self.since));
+        let cause = cause();
+        tracing::warn!(
+            lock = %names, store = %context.display, %waited, %cause,
+            "still waiting for a lock"
+        );
     }
 }

@@ -93,7 +93,10 @@ impl Owners {
 /// share its owner with a waiter that was not woken. Sends nothing unless other owners are waiting.
 pub(crate) async fn wake_winner(context: &Context, names: &Names, mode: &Mode, end: Moment) {
     let name = names.first();
-    let is_other = |owner: &Owner| !matches!(mode, Mode::Owned(own) if own == owner);
+    let is_other = |owner: &Owner| match mode {
+        Mode::Owned(own) => own != owner,
+        _ => true,
+    };
     let others_wait =
         context.owners.waiters().get(name).is_some_and(|owners| owners.keys().any(is_other));
     if !others_wait {

@@ -219,11 +219,15 @@ impl Window {
             self.shortest = Some(took);
         }
 
+        // Check again, because a new shortest round trip changes what counts as late.
         if !self.is_late(took, timeout) {
             if is_reply && is_full {
                 self.size = (self.size + 1).min(MAX_SIZE);
             }
-        } else if !is_reply {
+            return;
+        }
+
+        if !is_reply {
             // The store may still have to execute this request and its clean-up.
             self.size = MIN_SIZE;
             self.halved_at = ended;

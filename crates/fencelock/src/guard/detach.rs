@@ -150,7 +150,8 @@ pub(crate) async fn adopt(
 
     let drift = context.settings.drift;
     let now = context.clock.now();
-    let deadline = drift.deadline(grant.remaining.min(ttl.into()), sent);
+    let left = grant.remaining.min(ttl.into());
+    let deadline = drift.deadline(left, sent);
     if now.saturating_add(min_validity(ttl)) >= deadline {
         let what = "the lease was adopted, but the reply arrived too late";
         return Err(named(Error::new(ErrorKind::TooLate, what)));

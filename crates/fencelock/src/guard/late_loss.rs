@@ -26,9 +26,8 @@ pub(crate) async fn check_released(
             let request = InspectRequest::new(name.clone());
             match part.context.store.inspect(&request, by).await.map(|reply| reply.answer) {
                 // Another kind of lock is still another holder.
-                Ok(Inspection::Foreign(kind)) if !matches!(kind, ForeignKind::Kind(_)) => {
-                    return Err(error(LossReason::Foreign));
-                }
+                Ok(Inspection::Foreign(ForeignKind::Kind(_))) => {}
+                Ok(Inspection::Foreign(_)) => return Err(error(LossReason::Foreign)),
                 Ok(_) => {}
                 Err(_) => return Err(error(reason)),
             }

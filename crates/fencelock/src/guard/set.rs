@@ -60,15 +60,20 @@ impl GuardSet {
         let results = all(guards.into_iter().rev().map(Guard::try_release)).await;
 
         let mut worst = Released::Held;
-        for &released in results.iter().flatten() {
-            worst = worst.or_worse(released);
+        let mut first_error = None;
+        for result in results {
+            match result {
+                Ok(released) => worst = worst.or_worse(released),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
         }
+
         if matches!(worst, Released::Expired | Released::Taken) {
             return Ok(worst);
         }
 
-        match results.into_iter().find_map(Result::err) {
-            Some(first_error) => Err(first_error),
+        match first_error {
+            Some(error) => Err(error),
             None => Ok(worst),
         }
     }

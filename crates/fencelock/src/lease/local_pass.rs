@@ -73,13 +73,14 @@ impl LocalPass {
             _ => 0,
         };
         let range = u32::try_from(range).unwrap_or(LARGEST_RANGE);
+        let next_range = range.saturating_mul(2).clamp(FIRST_RANGE, LARGEST_RANGE);
 
         let state = State {
             tenure,
             last_fence: grant.last_fence,
             passes: 0,
             turn_began: grant.answered,
-            next_range: Some(range.saturating_mul(2).clamp(FIRST_RANGE, LARGEST_RANGE)),
+            next_range: Some(next_range),
             range,
         };
 

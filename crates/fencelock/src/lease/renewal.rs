@@ -121,8 +121,8 @@ impl LeaseCell {
         }
 
         let timing = self.timing_of(&tracked, schedule);
-        let divisor = if tracked.last_try.is_none() { EARLY } else { EARLY_AGAIN };
-        let early = timing.term / divisor;
+        let is_retry = tracked.last_try.is_some();
+        let early = if is_retry { timing.term / EARLY_AGAIN } else { timing.term / EARLY };
         let is_due = timing.due <= now.saturating_add(early) && timing.due < timing.end;
         if !is_due || now > schedule.latest_start(&tracked.lease) {
             // If it is too late to renew, wait for the deadline.
@@ -144,7 +144,8 @@ impl LeaseCell {
 
         // A late success counts for as long as the lease is valid. Every second attempt ends early
         // nevertheless, because only a timeout makes a store replace a dead connection.
-        let by = if tracked.tries.is_multiple_of(2) { timing.end } else { overdue };
+        let awaits_late_reply = tracked.tries.is_multiple_of(2);
+        let by = if awaits_late_reply { timing.end } else { overdue };
         tracked.tries = tracked.tries.wrapping_add(1);
         self.prolonged(&mut tracked, request.ttl, by);
         Step::Renew(request, Patience { overdue, by })

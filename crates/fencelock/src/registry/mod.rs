@@ -165,8 +165,8 @@ impl Registry {
             loop {
                 // No value is ever sent, so this completes when the sender is dropped.
                 let ended = async { drop(alive.changed().await) };
-                let slept = rt::first(clock.sleep_until(next), ended).await;
-                if slept.is_none() {
+                let has_ended = rt::first(clock.sleep_until(next), ended).await.is_none();
+                if has_ended {
                     return;
                 }
 

@@ -52,14 +52,13 @@ impl Queue {
         end: Moment,
     ) -> Result<Place, Error> {
         let long_wait = LongWait::new(context, context.clock.now());
-        let entered = Arc::clone(&self.0).try_enter(&());
-        if entered.is_err() && context.clock.now() < end {
-            context.check_can_wait(names)?;
-        }
-
-        let handle = match entered {
+        let handle = match Arc::clone(&self.0).try_enter(&()) {
             Ok(handle) => handle,
             Err(handle) => {
+                if context.clock.now() < end {
+                    context.check_can_wait(names)?;
+                }
+
                 let is_admitted = handle.admitted(context, &(), end).await;
                 if !is_admitted {
                     handle.leave();

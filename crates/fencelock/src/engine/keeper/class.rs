@@ -129,9 +129,7 @@ impl Class {
             return None;
         }
 
-        let mut batch = Vec::new();
-        let mut room = RenewRequest::MAX_BATCH;
-        gather(&mut self.ready, slab, &mut room, &mut batch);
+        let mut batch = gather(&mut self.ready, slab);
         if batch.is_empty() {
             return None;
         }
@@ -183,8 +181,11 @@ impl Class {
 }
 
 /// Takes leases until the batch is full.
-fn gather(timers: &mut Timers, slab: &mut Slab, room: &mut usize, batch: &mut Vec<LeaseRef>) {
-    while *room > 0
+fn gather(timers: &mut Timers, slab: &mut Slab) -> Vec<LeaseRef> {
+    let mut batch = Vec::new();
+    let mut room = RenewRequest::MAX_BATCH;
+
+    while room > 0
         && let Some((at, timer)) = timers.pop(Moment::NEVER)
     {
         let Some(slot) = slab.at(timer) else {
@@ -193,17 +194,18 @@ fn gather(timers: &mut Timers, slab: &mut Slab, room: &mut usize, batch: &mut Ve
         };
 
         let keys = slot.keys();
-        if keys > *room && !batch.is_empty() {
+        if keys > room && !batch.is_empty() {
             // A set that does not fit goes first in the next batch.
             timers.insert(at, timer);
-            return;
+            break;
         }
 
-        *room = room.saturating_sub(keys);
+        room = room.saturating_sub(keys);
         if let Some(cell) = slot.cell() {
             batch.push(LeaseRef { timer, cell: Arc::clone(cell) });
         }
     }
+    batch
 }
 
 /// Returns the gap that spreads all batches over a twelfth of the renewal interval, at most 10 ms.

@@ -48,7 +48,8 @@ pub(super) fn register(context: &Arc<Context>) {
     }
 
     let mut contexts = clients();
-    if contexts.len() == contexts.capacity() {
+    let is_about_to_grow = contexts.len() == contexts.capacity();
+    if is_about_to_grow {
         contexts.retain(|context| context.strong_count() > 0);
     }
     contexts.push(Arc::downgrade(context));

@@ -84,10 +84,13 @@ impl Jobs {
         let mut started = Vec::new();
         while self.running.len() < Self::RUNNING_MAX
             && let Some(first) = self.waiting.first_entry()
-            && let (due, _) = *first.key()
-            && due <= now
         {
-            let ((_, id), job) = first.remove_entry();
+            let (due, id) = *first.key();
+            if due > now {
+                break;
+            }
+
+            let job = first.remove();
             self.running.insert(id, job.unconfirmed());
             started.push((id, job));
         }

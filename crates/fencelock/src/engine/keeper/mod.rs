@@ -75,6 +75,11 @@ pub(crate) struct Keeper {
     pub(crate) pending_releases: Arc<PendingReleases>,
 }
 
+/// The value of [`State::awaited_by_close`] that covers no job.
+const NO_JOBS: u64 = 0;
+/// The value that covers every job, including later ones.
+const ALL_JOBS: u64 = u64::MAX;
+
 #[derive(Default)]
 struct State {
     running: bool,
@@ -323,7 +328,7 @@ impl Keeper {
         let close_store = state.closes_store && !state.jobs.any_untried();
         if close_store {
             state.closes_store = false;
-            state.awaited_by_close = u64::MAX;
+            state.awaited_by_close = ALL_JOBS;
         }
 
         Some(Tick { work, next, close_store, over })

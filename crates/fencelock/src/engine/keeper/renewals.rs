@@ -105,6 +105,7 @@ impl Batch {
                 (Vec::new(), Some(Error::from_store(error)))
             }
         };
+        let is_failure_reported = was_overdue && failure.is_some();
 
         // A missing result leaves that lease unchanged.
         let answers = answers.into_iter().chain(std::iter::repeat(Renewed::Unknown));
@@ -124,7 +125,7 @@ impl Batch {
                 }
                 Renewed::NotHeld(why) => lose(context, cell, loss_reason(&why)),
                 // The retry timer was set when the batch started.
-                _ if was_overdue && failure.is_some() => {}
+                _ if is_failure_reported => {}
                 _ => {
                     let error = failure.clone().unwrap_or_else(Error::unconfirmed_renewal);
                     cell.renewal_failed(error, sent, context.clock.now());

@@ -5,7 +5,7 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 use fencelock_core::{LeaseState, LossReason, Moment};
 use fencelock_store::rt::{self, IgnorePoison};
 
-use super::{Job, Keeper, job::Unconfirmed, paused};
+use super::{ALL_JOBS, Job, Keeper, NO_JOBS, job::Unconfirmed, paused};
 use crate::{engine::context::Context, types::Error};
 
 impl Keeper {
@@ -80,8 +80,8 @@ impl Keeper {
             return Vec::new();
         }
 
-        let mut tokens = HashSet::new();
-        unconfirmed.retain(|job| tokens.insert(job.token));
+        let mut seen_tokens = HashSet::new();
+        unconfirmed.retain(|job| seen_tokens.insert(job.token));
         unconfirmed.into_iter().map(|job| job.error(&context.display)).collect()
     }
 
@@ -107,17 +107,18 @@ impl Keeper {
     fn stop_waiting(&self) -> (Vec<Unconfirmed>, bool) {
         let mut guard = self.state();
         let state = &mut *guard;
-        state.requests.hand_over(&mut state.jobs, true);
+        let is_last_chance = true;
+        state.requests.hand_over(&mut state.jobs, is_last_chance);
 
         let mut unconfirmed = state.jobs.unconfirmed();
-        let is_needed = state.jobs.any_untried();
+        let is_store_needed = state.jobs.any_untried();
         for cell in state.leases.cells() {
             unconfirmed.extend(Job::of_lease(cell).unconfirmed());
         }
 
-        state.closes_store = is_needed;
-        state.awaited_by_close = if is_needed { 0 } else { u64::MAX };
+        state.closes_store = is_store_needed;
+        state.awaited_by_close = if is_store_needed { NO_JOBS } else { ALL_JOBS };
         self.wake_by(guard, Moment::START);
-        (unconfirmed, is_needed)
+        (unconfirmed, is_store_needed)
     }
 }
