@@ -79,7 +79,9 @@ fn operations(store: &RedisStore, replies: &[Value]) {
             Some(Acquired::Busy(busy)) => assert_eq!(busy.name, name()),
             Some(Acquired::Foreign(foreign)) => assert_eq!(foreign.name, name()),
             Some(Acquired::Granted(_)) => {
-                assert!(replies.iter().any(|reply| !matches!(reply, Value::ServerError(_))));
+                let only_errors =
+                    replies.iter().all(|reply| matches!(reply, Value::ServerError(_)));
+                assert!(!only_errors);
             }
             _ => {}
         }

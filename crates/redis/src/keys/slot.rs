@@ -55,8 +55,10 @@ impl Found {
             }
 
             let mut digits = [0; 7];
-            let found = slot_of(decimal(self.next, &mut digits));
-            self.tags[usize::from(found)].get_or_insert(self.next);
+            let reached_slot = usize::from(slot_of(decimal(self.next, &mut digits)));
+            if self.tags[reached_slot].is_none() {
+                self.tags[reached_slot] = Some(self.next);
+            }
             self.next += 1;
         }
         self.tags[slot].unwrap_or_default()

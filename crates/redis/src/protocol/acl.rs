@@ -80,12 +80,17 @@ pub(crate) fn request(failure: &Failure, script: &str, key: Option<&[u8]>) -> Op
     }
 
     let quoted: Vec<_> = script.split('\'').collect();
-    for (command, words) in COMMANDS {
-        let can_check = key.is_some() || words.is_empty();
-        if can_check && quoted.contains(command) {
-            request.arg(command.as_bytes()).arg(words.len().to_string().as_bytes());
-            for word in *words {
-                request.arg(word.as_bytes());
+    for (command, arguments) in COMMANDS {
+        let needs_key = !arguments.is_empty();
+        if needs_key && key.is_none() {
+            continue;
+        }
+
+        let is_used_by_script = quoted.contains(command);
+        if is_used_by_script {
+            request.arg(command.as_bytes()).arg(arguments.len().to_string().as_bytes());
+            for argument in *arguments {
+                request.arg(argument.as_bytes());
             }
         }
     }

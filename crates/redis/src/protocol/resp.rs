@@ -56,10 +56,12 @@ impl Decoder {
                 continue;
             }
 
+            // This element completes each enclosing aggregate that lacks only one.
             while self.open.last() == Some(&1) {
                 self.open.pop();
             }
             let Some(missing) = self.open.last_mut() else {
+                // No aggregate is open, so the reply is complete.
                 let length = self.start;
                 self.start = 0;
                 self.searched = 0;

@@ -124,8 +124,13 @@ impl Acknowledged<'_> {
         let extended = |response: &Renewed| matches!(response, Renewed::Extended { .. });
         let mut confirmations = Vec::new();
         for (request, response) in batch.iter().zip(&reply.answer) {
+            if !extended(response) {
+                continue;
+            }
+
             // One write covers the batch, unless its leases may be on different shards.
-            if extended(response) && (confirmations.is_empty() || self.executor.is_sharded()) {
+            let is_covered = !confirmations.is_empty() && !self.executor.is_sharded();
+            if !is_covered {
                 let name = request.names.first();
                 let server = reply.incarnation.as_ref();
                 // A concurrent release of this lease must not fail the others.

@@ -22,14 +22,19 @@ impl Cluster {
 
         let map = self.shared.map().clone();
         let nodes = &self.shared.nodes;
-        let primaries = map.primaries();
-        let replicas =
-            map.members.iter().filter(|node| primaries.values().all(|primary| primary != *node));
+        let primary_by_slot = map.primaries();
+        let primaries =
+            primary_by_slot.iter().map(|(slot, node)| (nodes.url(node), *slot)).collect();
 
-        Ok(Layout {
-            primaries: primaries.iter().map(|(slot, node)| (nodes.url(node), *slot)).collect(),
-            replicas: replicas.map(|node| nodes.url(node)).collect(),
-            assigned_slots: (0..SLOTS).filter_map(|slot| map.primary(slot)).count(),
-        })
+        let mut replicas = Vec::new();
+        for node in &map.members {
+            let is_primary = primary_by_slot.values().any(|primary| primary == node);
+            if !is_primary {
+                replicas.push(nodes.url(node));
+            }
+        }
+
+        let assigned_slots = (0..SLOTS).filter(|&slot| map.primary(slot).is_some()).count();
+        Ok(Layout { primaries, replicas, assigned_slots })
     }
 }

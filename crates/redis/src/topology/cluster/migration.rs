@@ -73,7 +73,8 @@ fn target_host(nodes: &str, slot: u16) -> Option<&str> {
     // A node's line starts with its ID and its endpoint.
     let endpoint = nodes.lines().find_map(|line| {
         let after_id = line.strip_prefix(id)?;
-        after_id.split(' ').nth(1)
+        let (_, from_endpoint) = after_id.split_once(' ')?;
+        from_endpoint.split(' ').next()
     })?;
     let (address, _bus_port) = endpoint.split_once('@')?;
     let (host, _port) = address.rsplit_once(':')?;

@@ -127,8 +127,12 @@ impl Nodes {
         let mut all = Vec::from_iter(all);
 
         let turn = usize::try_from(turn).unwrap_or_default();
-        let start = turn.checked_rem(all.len()).unwrap_or(0);
-        all.rotate_left(start);
+        if !all.is_empty() {
+            let start = turn % all.len();
+            all.rotate_left(start);
+        }
+
+        // The sort is stable, so nodes of equal rank keep their rotated order.
         all.sort_by_key(|address| {
             if Some(address) == first {
                 0
