@@ -32,7 +32,8 @@ impl Backoff {
         }
 
         let earlier_pauses = self.tries / burst - 1;
-        let factor = 1 << earlier_pauses.min(Self::MAX_DOUBLINGS);
+        let doublings = earlier_pauses.min(Self::MAX_DOUBLINGS);
+        let factor = 2_u32.pow(doublings);
         let span = Self::SHORTEST.saturating_mul(factor).min(longest);
         // Sleep for 50 to 100% of the delay, so that contenders spread out.
         let jittered = span / 2 + rt::jitter(span / 2);

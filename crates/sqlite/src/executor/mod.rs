@@ -117,8 +117,13 @@ impl Executor {
 
             if !self.scheduler.has_queue(runtime) {
                 match self.execute(&call, &|transaction| step(transaction, self.rules, request)) {
-                    Err(failure) if failure.delay().is_some() => {}
-                    result => return result.map_err(|failure| self.fail(failure)),
+                    Ok(reply) => return Ok(reply),
+                    Err(failure) => {
+                        let should_retry = failure.delay().is_some();
+                        if !should_retry {
+                            return Err(self.fail(failure));
+                        }
+                    }
                 }
             }
 

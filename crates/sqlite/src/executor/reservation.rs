@@ -37,12 +37,11 @@ impl Reservation {
         }
 
         let guard = try_lock();
-        match guard {
-            Some(_) if !is_taken => *reserved = None,
-            None if call.is_from_holder() => {
-                *reserved = Some((runtime, now().saturating_add(LIFETIME)));
-            }
-            _ => {}
+        if guard.is_some() && !is_taken {
+            *reserved = None;
+        } else if guard.is_none() && call.is_from_holder() {
+            let until = now().saturating_add(LIFETIME);
+            *reserved = Some((runtime, until));
         }
         guard
     }

@@ -222,7 +222,8 @@ impl Task {
         state.note(delay);
 
         // The clock is read under the lock, so a caller that failed to withdraw gets a reply now.
-        if self.executor.options.clock.now() < request.by
+        let has_time_left = self.executor.options.clock.now() < request.by;
+        if has_time_left
             && !request.job.is_abandoned(&request.call)
             && let Some(queue) = state.queues.get_mut(&self.runtime)
             && let Some(slot) = queue.get_mut(number)

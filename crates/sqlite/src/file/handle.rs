@@ -61,6 +61,7 @@ impl Handle {
             if let Some(connection) = lock(&inherited.connection).take() {
                 // Without a checkpoint, closing writes nothing.
                 connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+                drop(connection);
             }
         }
 

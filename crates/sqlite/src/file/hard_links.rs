@@ -95,10 +95,17 @@ fn written_link(path: &Path, search: Search) -> Option<PathBuf> {
     for wal in siblings.chain(open) {
         let Some(link) = wal.as_os_str().as_bytes().strip_suffix(b"-wal") else { continue };
         let link = Path::new(OsStr::from_bytes(link));
-        let is_written = path::is_still(link, file)
-            && !link.is_symlink()
-            && FileId::at(&wal) != FileId::at(&path::beside(&own, "-wal"))
-            && wal.metadata().is_ok_and(|wal| wal.len() > 0);
+        let is_hard_link = path::is_still(link, file) && !link.is_symlink();
+        if !is_hard_link {
+            continue;
+        }
+
+        let is_own_log = FileId::at(&wal) == FileId::at(&path::beside(&own, "-wal"));
+        if is_own_log {
+            continue;
+        }
+
+        let is_written = wal.metadata().is_ok_and(|wal| wal.len() > 0);
         if is_written {
             return Some(link.to_owned());
         }

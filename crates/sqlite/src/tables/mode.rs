@@ -12,7 +12,7 @@ use crate::tables::tally::Tally;
 
 /// Encodes the `mode` column. `Exclusive` is stored as NULL.
 pub(crate) fn mode_column(mode: &Mode) -> Option<Vec<u8>> {
-    let numbers = |tag: u8, numbers: &[u32]| {
+    let tagged = |tag: u8, numbers: &[u32]| {
         let mut bytes = vec![tag];
         bytes.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
         bytes
@@ -21,10 +21,10 @@ pub(crate) fn mode_column(mode: &Mode) -> Option<Vec<u8>> {
     match mode {
         Mode::Shared => Some(vec![SHARED]),
         Mode::Owned(owner) => Some([&[OWNED], owner.as_bytes()].concat()),
-        Mode::Permits { permits, limit } => Some(numbers(PERMITS, &[*permits, *limit])),
-        Mode::CountDown { count } => Some(numbers(COUNT_DOWN, &[*count])),
-        Mode::Opening { count } => Some(numbers(OPENING, &[*count])),
-        Mode::Meeting { parties } => Some(numbers(MEETING, &[*parties])),
+        Mode::Permits { permits, limit } => Some(tagged(PERMITS, &[*permits, *limit])),
+        Mode::CountDown { count } => Some(tagged(COUNT_DOWN, &[*count])),
+        Mode::Opening { count } => Some(tagged(OPENING, &[*count])),
+        Mode::Meeting { parties } => Some(tagged(MEETING, &[*parties])),
         // Only `Exclusive` remains.
         _ => None,
     }

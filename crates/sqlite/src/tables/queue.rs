@@ -167,6 +167,7 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
             return Ok(None);
         }
 
+        // `find` leaves the location in `found`.
         self.find(index, token)?;
         let lookup = self.queues[index].found.take();
         Ok(lookup.and_then(|(_, location)| location))

@@ -235,8 +235,9 @@ pub(crate) fn clear_queue(
 
     for _ in 0..CLEARED_AT_ONCE {
         let Some(stored) = first(transaction, &name)? else { return Ok(true) };
-        if stored.place.is_some_and(|place| !place.is_expired(transaction.now.lease)) {
-            break;
+        let is_live = stored.place.is_some_and(|place| !place.is_expired(transaction.now.lease));
+        if is_live {
+            return Ok(false);
         }
 
         remove(transaction, stored.number)?;

@@ -34,7 +34,7 @@ impl Backlog {
         if let Some(queue) = queues.get(&key) {
             match queue.try_send(message) {
                 Err(mpsc::error::TrySendError::Closed(returned)) => message = returned,
-                _ => return,
+                Ok(()) | Err(mpsc::error::TrySendError::Full(_)) => return,
             }
         }
 
