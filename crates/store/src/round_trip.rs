@@ -40,11 +40,13 @@ impl RoundTrip {
         self.answered(took);
 
         let sample = nanos(took).saturating_add(1);
-        if sent.as_nanos() < self.round_answered.load(Relaxed) {
+        let is_same_round = sent.as_nanos() < self.round_answered.load(Relaxed);
+        if is_same_round {
             self.rounds[0].fetch_min(sample, Relaxed);
             return;
         }
 
+        // Start a new round at the front, which pushes out the oldest.
         let mut newer = sample;
         for round in &self.rounds {
             let older = round.load(Relaxed);

@@ -20,7 +20,9 @@ pub(super) fn register_handlers() {
                 Some(super::in_child),
             )
         };
-        REGISTERED.fetch_or(error == 0, Ordering::Release);
+        if error == 0 {
+            REGISTERED.store(true, Ordering::Release);
+        }
     }
 }
 

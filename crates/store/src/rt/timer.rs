@@ -89,19 +89,21 @@ pub(super) fn is_paused() -> bool {
 /// Samples the current runtime's clock. Unless it is paused, it advances, but no more than the
 /// system's.
 fn departs_from_real_time() -> bool {
-    let outer = Instant::now();
-    let before = tokio::time::Instant::now();
-    let inner = Instant::now();
-    while Instant::now() == inner {
+    let real_start = Instant::now();
+    let runtime_start = tokio::time::Instant::now();
+
+    // Wait for the system's clock to tick, so that a running clock must have advanced.
+    let tick = Instant::now();
+    while Instant::now() == tick {
         std::hint::spin_loop();
     }
 
-    let advanced = before.elapsed();
+    let advanced = runtime_start.elapsed();
     if advanced.is_zero() {
         return true;
     }
 
-    let real_elapsed = outer.elapsed();
+    let real_elapsed = real_start.elapsed();
     advanced > real_elapsed
 }
 

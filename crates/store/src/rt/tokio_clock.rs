@@ -165,12 +165,17 @@ impl TokioClock {
                 return;
             }
 
-            if runtime_id().is_some_and(|current| Some(current) == self.runtime_id()) {
+            if self.is_on_followed_runtime() {
                 tokio::time::sleep(left).await;
             } else {
                 timer::sleep(left.min(Self::LONGEST_NAP)).await;
             }
         }
+    }
+
+    fn is_on_followed_runtime(&self) -> bool {
+        let Some(current) = runtime_id() else { return false };
+        self.runtime_id() == Some(current)
     }
 }
 
