@@ -34,7 +34,8 @@ pub(super) fn with_credentials(inherited: &str, configured: &str) -> Option<Stri
     // A user name belongs to its password, so both come from the configured URL.
     options.retain(|option| !["user", "username", "sentinel_user"].contains(&option_name(option)));
     for option in configured_options {
-        if options.iter().all(|kept| option_name(kept) != option_name(option)) {
+        let is_set = options.iter().any(|kept| option_name(kept) == option_name(option));
+        if !is_set {
             options.push(option);
         }
     }

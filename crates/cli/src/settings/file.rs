@@ -69,10 +69,11 @@ impl Files {
         {
             let problem = format!("{} is not read because {cause}", intended.display());
             // Existing calls may depend on the file that is found instead.
-            if !intended.exists() || path.as_deref().is_some_and(Path::exists) {
-                self.warnings.push(problem);
-            } else {
+            let misses_only_file = intended.exists() && !path.as_deref().is_some_and(Path::exists);
+            if misses_only_file {
                 self.inaccessible.push(problem);
+            } else {
+                self.warnings.push(problem);
             }
         }
 

@@ -3,7 +3,9 @@
 use fencelock::token::Token;
 
 use super::parent::Parent;
-use super::{Config, Key, Layer, Origin, Settings, address, environment, file, stores, warnings};
+use super::{
+    Config, Key, Layer, Origin, Settings, address, environment, file, stores_in, warnings,
+};
 use crate::base::console::Console;
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;
@@ -123,18 +125,21 @@ impl Settings {
 
         let mut configured = Vec::new();
         for layer in layers {
-            if let Some(urls) = stores(std::slice::from_ref(layer))? {
+            if let Some(urls) = stores_in(layer)? {
                 configured.extend(urls.value);
             }
         }
 
         for url in &mut inherited.value {
-            // A password file is meant for the inherited user, who must not be replaced.
-            let mut candidates = configured
-                .iter()
-                .filter(|candidate| !has_source || without_password(candidate) == *url);
-            if let Some(full) = candidates.find_map(|full| address::with_credentials(url, full)) {
-                *url = full;
+            for candidate in &configured {
+                // A password file is meant for the inherited user, who must not be replaced.
+                if has_source && without_password(candidate) != *url {
+                    continue;
+                }
+                if let Some(full) = address::with_credentials(url, candidate) {
+                    *url = full;
+                    break;
+                }
             }
         }
         Ok(())

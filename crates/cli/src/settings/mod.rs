@@ -205,18 +205,23 @@ fn value_or_default<T: Default>(
 fn stores(layers: &[Layer]) -> Result<Option<Sourced<Vec<String>>>, Failure> {
     let mut first = None;
     for layer in layers {
-        let mut own: Option<Sourced<Vec<String>>> = None;
-        for Sourced { value, origin } in layer.stores() {
-            let urls = value::stores(value).map_err(|message| origin.fail(&message))?;
-            let known =
-                own.get_or_insert_with(|| Sourced { value: vec![], origin: origin.clone() });
-            known.value.extend(urls);
-        }
-        if let Some(own) = own {
+        if let Some(own) = stores_in(layer)? {
             first.get_or_insert(own);
         }
     }
     Ok(first)
+}
+
+/// Returns the stores that `layer` names, with the origin of the first.
+fn stores_in(layer: &Layer) -> Result<Option<Sourced<Vec<String>>>, Failure> {
+    let Some(first) = layer.stores().first() else { return Ok(None) };
+
+    let mut all = Vec::new();
+    for Sourced { value, origin } in layer.stores() {
+        let urls = value::stores(value).map_err(|message| origin.fail(&message))?;
+        all.extend(urls);
+    }
+    Ok(Some(Sourced { value: all, origin: first.origin.clone() }))
 }
 
 type Text = Option<Sourced<String>>;

@@ -68,29 +68,35 @@ pub(super) fn stores(text: &str) -> Result<Vec<String>, String> {
         );
     }
 
-    // A file path may contain spaces, so only a known scheme starts another URL.
-    let mut starts = Vec::new();
-    for word in text.split_whitespace().skip(1) {
-        if has_known_scheme(word) {
-            let offset = word.as_ptr() as usize - text.as_ptr() as usize;
-            starts.push(offset);
-        }
+    let mut urls = split_urls(text);
+    if urls.len() > 1 {
+        urls = urls.iter().map(|url| url.trim_ascii().to_owned()).collect();
     }
 
-    let mut urls = Vec::with_capacity(starts.len() + 1);
-    let mut rest = text;
-    while let Some(start) = starts.pop() {
-        let (before, url) = rest.split_at(start);
-        let url = store(url.trim_ascii_end())?;
-        urls.push(url);
-        rest = before;
+    // If several URLs are invalid, report the last.
+    for url in urls.iter().rev() {
+        store(url)?;
     }
-
-    let first = if urls.is_empty() { rest } else { rest.trim_ascii() };
-    let first = store(first)?;
-    urls.push(first);
-    urls.reverse();
     Ok(urls)
+}
+
+/// Splits `text` into URLs, which keep the whitespace around them.
+fn split_urls(text: &str) -> Vec<String> {
+    let mut urls = Vec::new();
+    let mut current = String::new();
+
+    for word in text.split_inclusive(char::is_whitespace) {
+        let is_first_word = current.trim().is_empty();
+        // A file path may contain spaces, so only a known scheme starts another URL.
+        if !is_first_word && has_known_scheme(word.trim_end()) {
+            urls.push(current);
+            current = String::new();
+        }
+        current.push_str(word);
+    }
+
+    urls.push(current);
+    urls
 }
 
 /// Returns whether `text` looks like a store URL, unlike a name such as `redis:backup`.
@@ -99,7 +105,7 @@ pub(crate) fn is_store_url(text: &str) -> bool {
 }
 
 /// Checks one URL. Errors never quote it: in an invalid URL, a password could be anywhere.
-fn store(text: &str) -> Result<String, String> {
+fn store(text: &str) -> Result<(), String> {
     let scheme = scheme_of(text);
     if !SCHEMES.contains(&scheme.as_str()) {
         return Err(why_not_a_store(text, &scheme));
@@ -119,7 +125,7 @@ fn store(text: &str) -> Result<String, String> {
                 .into(),
         );
     }
-    Ok(text.to_owned())
+    Ok(())
 }
 
 /// Explains what is wrong with `text`, whose `scheme` is not supported.

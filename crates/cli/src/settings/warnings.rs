@@ -3,11 +3,11 @@
 //! These cases only warn. Changing the outcome would move locks, so that hosts running different
 //! versions would no longer exclude each other.
 
-use std::slice;
-
 use super::address::{same_store, sqlite_path};
 use super::parent::Parent;
-use super::{Dialect, Key, Layer, Origin, Settings, effective, enabled, mode, stores, value};
+use super::{
+    Dialect, Key, Layer, Origin, Settings, effective, enabled, mode, stores, stores_in, value,
+};
 use crate::base::failure::Failure;
 
 /// Reports paths that depend on the working directory or expect shell expansion.
@@ -46,7 +46,7 @@ pub(super) fn nested_call(
     let mut warnings = Vec::new();
     let Some(inherited) = settings.inherited_store() else { return Ok(warnings) };
 
-    if let Some(own) = stores(slice::from_ref(file))?
+    if let Some(own) = stores_in(file)?
         && !same_store(&own.value, inherited)
     {
         warnings.push(format!(
