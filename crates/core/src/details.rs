@@ -65,6 +65,7 @@ impl Details {
         };
         let queue = queue.filter(|entry| !entry.is_expired(now.lease));
         let waiters = queue.take(Self::MAX_WAITERS).map(waiter).collect();
+
         let mut details = Self { state, shares: Vec::new(), waiters, waiting, limit: None };
         let Some(record) = record else { return details };
 

@@ -57,10 +57,7 @@ impl StoreOffset {
         }
 
         let at = i128::from(at.as_micros());
-        let seen = Bounds {
-            least: at - micros_up(received),
-            most: at - i128::from(sent.as_nanos() / 1_000),
-        };
+        let seen = Bounds { least: at - micros_up(received), most: at - micros_down(sent) };
         let Some(known) = self.bounds else {
             self.bounds = Some(seen);
             return None;
@@ -104,6 +101,10 @@ impl StoreOffset {
 fn shifted(moment: Moment, offset: i128) -> StoreTime {
     let micros = micros_up(moment).saturating_add(offset).max(0);
     StoreTime::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
+}
+
+fn micros_down(moment: Moment) -> i128 {
+    i128::from(moment.as_nanos() / 1_000)
 }
 
 fn micros_up(moment: Moment) -> i128 {

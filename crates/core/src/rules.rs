@@ -161,6 +161,7 @@ impl Rules {
                 let crowd = record.crowd.take();
                 free(record, request.retain, now);
                 match crowd {
+                    // A free record would tell the old holder that it had released the lease.
                     None => record.state = RecordState::Held,
                     Some(crowd) => record.crowd = Some(share::broken(crowd)),
                 }
@@ -216,6 +217,7 @@ fn release_one(slot: &mut Option<Record>, request: &ReleaseRequest, now: StoreNo
                 free(record, request.retain, now);
                 Released::Held
             }
+            // A resent release gets the same answer as the first.
             RecordState::Free => Released::Held,
             _ => Released::Expired,
         },

@@ -179,11 +179,11 @@ impl LockTable {
         let after =
             request.cursor.as_ref().and_then(|cursor| LockName::new(cursor.as_bytes()).ok());
         let lower = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+        let unlisted = (lower, Bound::Unbounded);
 
-        let records = self.records.range::<LockName, _>((lower, Bound::Unbounded));
-        let foreign = self.foreign.range::<LockName, _>((lower, Bound::Unbounded));
-        let mut names: Vec<&LockName> =
-            records.map(|(name, _)| name).chain(foreign.map(|(name, _)| name)).collect();
+        let ours = self.records.range::<LockName, _>(unlisted).map(|(name, _)| name);
+        let foreign = self.foreign.range::<LockName, _>(unlisted).map(|(name, _)| name);
+        let mut names: Vec<&LockName> = ours.chain(foreign).collect();
         names.sort();
         names.dedup();
 

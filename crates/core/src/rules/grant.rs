@@ -60,12 +60,15 @@ impl Rules {
         let Some(fence) = self.fence(records, request.floor, request.proposed, now) else {
             return Acquired::Refused(Refusal::FenceAhead);
         };
+
         let reserve = if records.len() == 1 { request.reserve } else { 0 };
         let reserve = reserve.min(AcquireRequest::MAX_RESERVE);
-        let last_fence = fence.token().and_then(|first| first.checked_add(reserve));
-        let range_overflows = fence.token().is_some() && last_fence.is_none();
-        if range_overflows {
-            return Acquired::Refused(Refusal::FenceAhead);
+        let mut last_fence = None;
+        if let Some(first) = fence.token() {
+            let Some(last) = first.checked_add(reserve) else {
+                return Acquired::Refused(Refusal::FenceAhead);
+            };
+            last_fence = Some(last);
         }
 
         let end = now.lease.saturating_add(request.ttl.as_duration());
@@ -151,17 +154,20 @@ pub(super) fn repeated(records: &Records, token: Token, now: StoreNow) -> Option
 
     let held = || records.iter().flatten();
     let remaining = held().map(|record| record.end.saturating_since(now.lease)).min()?;
+
     let highest = held().filter_map(|record| record.fencing_token).max();
-    let written = held().all(|record| record.fence_by_token && record.fencing_token == highest);
+    let wrote_highest =
+        held().all(|record| record.fence_by_token && record.fencing_token == highest);
     let own = held().find_map(Record::own_fence);
     let fence = match (highest, own) {
-        (Some(_), Some(own)) if written => Fence::Token(own),
+        (Some(_), Some(own)) if wrote_highest => Fence::Token(own),
         (Some(highest), _) => Fence::Behind(highest),
         (None, _) => Fence::None,
     };
 
     let mut grant = Grant::new(fence, remaining, Novelty::Repeated);
-    if written && highest != own {
+    let has_range = wrote_highest && highest != own;
+    if has_range {
         grant.last_fence = highest;
     }
     Some(grant)

@@ -108,11 +108,10 @@ fn crowd_of<'r>(slot: &'r mut Option<Record>, mode: &Mode, now: StoreNow) -> &'r
         record.crowd = Some(SharedHolders { limit: mode.limit(), ..SharedHolders::default() });
     }
     record.kind = mode.kind();
-    record.state = match record.state {
-        RecordState::Shared => RecordState::Shared,
+    if record.state != RecordState::Shared {
         // Any exclusive lease has ended by this point.
-        _ => RecordState::Free,
-    };
+        record.state = RecordState::Free;
+    }
 
     record.token = None;
     record.fence_by_token = false;
