@@ -210,9 +210,12 @@ impl QueueEntries {
         let mut poll_at = wait.deadline.cap(until);
         loop {
             let PendingWakeups { retry, turns, next, .. } = self.mailbox.take();
-            if retry || clock.now() >= poll_at {
+            if retry {
                 // A broken subscription counts as one wakeup.
-                return if retry { turns.max(1) } else { turns };
+                return turns.max(1);
+            }
+            if clock.now() >= poll_at {
+                return turns;
             }
 
             if let Some(lease_end) = next {

@@ -122,8 +122,12 @@ impl Drop for Place {
             Some(Baton::Entry(entry)) => Some(entry),
             _ => self.entry.take().filter(|entry| entry.is_active()),
         };
+
         handle.pass(|_, next| match next {
-            Waiter::Follower(plan) => entry.take_if(|entry| entry.fits(plan)).map(Baton::Entry),
+            Waiter::Follower(plan) => {
+                let inherited = entry.take_if(|entry| entry.fits(plan))?;
+                Some(Baton::Entry(inherited))
+            }
             Waiter::Among(_) => None,
         });
     }

@@ -208,16 +208,20 @@ fn encode_metadata(
     can: &Capabilities,
     mode: &Mode,
 ) -> Result<Metadata, Error> {
-    let mut own = metadata::with_permits(&context.own_metadata, mode);
     let raw = options.raw_metadata.as_deref();
-    if !can.whole_values {
-        metadata::extend(&mut own, options.chosen_token.as_ref(), raw);
-    } else if let Some(raw) = raw {
+    if can.whole_values
+        && let Some(raw) = raw
+    {
         if !options.metadata.is_empty() {
             let what = "the redislock dialects store raw metadata or key-value pairs, not both";
             return Err(Error::config(what));
         }
         return metadata::checked(raw);
+    }
+
+    let mut own = metadata::with_permits(&context.own_metadata, mode);
+    if !can.whole_values {
+        metadata::extend(&mut own, options.chosen_token.as_ref(), raw);
     }
 
     let label = options.label.as_deref().or(context.settings.label.as_deref());
@@ -277,9 +281,9 @@ fn check_mode(can: &Capabilities, mode: &Mode, options: &LockOptions) -> Result<
 /// Returns the message for an unsupported mode.
 fn why_not(can: &Capabilities, mode: &Mode) -> String {
     let dialect = can.dialect;
-    let mut others = can.modes;
-    others.owned = false;
-    if !others.any_shared() {
+    let mut modes_without_reentry = can.modes;
+    modes_without_reentry.owned = false;
+    if !modes_without_reentry.any_shared() {
         return format!("this store supports only mutexes, not shared locks (dialect: {dialect})");
     }
 

@@ -176,14 +176,15 @@ impl QueueEntry {
         self.should_subscribe = false;
 
         // Boxed, because most calls never subscribe, and this would double the size of their future.
-        match Box::pin(self.context.clock.timeout_at(limit, wait.subscribe())).await {
+        let subscribing = Box::pin(self.context.clock.timeout_at(limit, wait.subscribe()));
+        let Some(subscriber) = subscribing.await else { return };
+
+        if subscriber.is_some() {
             // Resend now, so that the store learns of the subscription.
-            Some(Some(_)) => self.schedule.resend_now(),
-            Some(None) => {
-                let waiter = self.waiter(wait, false);
-                self.schedule.on_unsubscribed(&waiter, self.context.clock.now());
-            }
-            None => {}
+            self.schedule.resend_now();
+        } else {
+            let waiter = self.waiter(wait, false);
+            self.schedule.on_unsubscribed(&waiter, self.context.clock.now());
         }
     }
 
@@ -287,9 +288,12 @@ impl QueueEntry {
     fn waiter<'a>(&self, wait: &WaitState<'a>, is_subscribed: bool) -> Waiter<'a> {
         let WaitState { context, plan, .. } = *wait;
         let round_trip = context.round_trip.typical();
-        let keep_for = match plan.names().len() {
-            1 => Duration::ZERO,
-            _ => reservations::keep_for(context.round_trip.shortest().unwrap_or_default()),
+        let keep_for = if plan.names().len() == 1 {
+            Duration::ZERO
+        } else {
+            let shortest_round_trip = context.round_trip.shortest().unwrap_or_default();
+            let half_ttl = plan.ttl().as_duration() / 2;
+            reservations::keep_for(shortest_round_trip).min(half_ttl)
         };
 
         // A latch or barrier hands nothing over, and a local follower inherits the entry.
@@ -308,7 +312,7 @@ impl QueueEntry {
             checks_holder: context.store.capabilities().binding,
             longest_interval: retake::interval(plan, Duration::MAX),
             round_trip,
-            keep_for: keep_for.min(plan.ttl().as_duration() / 2),
+            keep_for,
             start: wait.deadline.start(),
             end: if stays { Moment::NEVER } else { wait.deadline.end() },
         }

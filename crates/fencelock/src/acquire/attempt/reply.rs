@@ -129,7 +129,8 @@ impl PendingAcquire {
             return Err(self.error(ErrorKind::Internal, "the fencing token was not written"));
         }
 
-        let has_whole_ttl = grant.remaining >= ttl - ttl / DEDUCTION;
+        let max_deduction = ttl / DEDUCTION;
+        let has_whole_ttl = grant.remaining >= ttl - max_deduction;
         self.is_whole = grant.novelty == Novelty::Fresh && has_whole_ttl;
 
         let granted = Granted {

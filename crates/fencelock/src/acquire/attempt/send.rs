@@ -110,20 +110,19 @@ impl PendingAcquire {
 
         self.slot = None;
         let is_follow_up = self.queued || self.is_uncertain();
-        let traffic = if !is_follow_up && !self.is_from_a_holder() {
-            Traffic::Acquire
-        } else if is_heartbeat {
-            Traffic::Heartbeat
+        let traffic = if is_follow_up || self.is_from_a_holder() {
+            if is_heartbeat { Traffic::Heartbeat } else { Traffic::Urgent }
         } else {
-            Traffic::Urgent
+            Traffic::Acquire
         };
 
-        let limit = wait.send_by();
+        let current_limit = wait.send_by();
         let cancellation = Cancellation { wait, outstanding: None };
         if !is_follow_up {
-            self.follow_own_releases(wait, limit()).await;
+            self.follow_own_releases(wait, current_limit()).await;
         }
-        let slot = WindowSlot::acquire(&self.context, &self.request.names, traffic, limit).await;
+        let slot =
+            WindowSlot::acquire(&self.context, &self.request.names, traffic, current_limit).await;
         cancellation.disarm();
 
         let slot = slot?;

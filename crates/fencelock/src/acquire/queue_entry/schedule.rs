@@ -163,17 +163,20 @@ impl Schedule {
     pub(super) fn on_sending(&mut self, waiter: &Waiter<'_>, now: Moment) -> EnqueueRequest {
         let mut entry = waiter.entry();
         let mut left = waiter.expiry().saturating_since(now);
+
         // A poll is also the last if the estimate of the round trip has fallen since it was planned.
         let is_poll = !waiter.is_subscribed && self.position.is_some();
-        if is_poll && left < waiter.round_trip / 2 {
+        let is_last_poll = is_poll && left < waiter.round_trip / 2;
+        if is_last_poll {
             left = Duration::ZERO;
         }
 
         self.was_woken = false;
         self.live = entry.live;
         self.sent = now;
-        self.expiry = if left < entry.live { Some(now.saturating_add(left)) } else { None };
 
+        let is_cut_short = left < entry.live;
+        self.expiry = if is_cut_short { Some(now.saturating_add(left)) } else { None };
         entry.live = entry.live.min(round_up_to_millis(left));
         entry
     }
