@@ -61,13 +61,7 @@ async fn acquire(
 
     let what = names::shown(names);
     let output = if context.settings.json {
-        let with_token = |record| Record {
-            token: Some(token.reveal()),
-            token_hash: None,
-            unattended: true,
-            ..record
-        };
-        records.into_iter().map(|record| with_token(record).to_line()).collect()
+        json_lines(records, &token.reveal())
     } else {
         format!("{}\n", token.reveal())
     };
@@ -90,4 +84,16 @@ async fn acquire(
         format!("acquired {what} for {ttl} [{store}]")
     });
     Ok(0)
+}
+
+/// Describes each detached lock as a line of JSON, with the token in place of its hash.
+fn json_lines(records: Vec<Record>, token: &str) -> String {
+    let mut lines = String::new();
+    for mut record in records {
+        record.token = Some(token.to_owned());
+        record.token_hash = None;
+        record.unattended = true;
+        lines.push_str(&record.to_line());
+    }
+    lines
 }

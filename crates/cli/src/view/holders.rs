@@ -50,19 +50,22 @@ fn latest<'a>(holder: &'a HolderView, sharing: &SharingView) -> Entry<'a> {
     let mut entry = Entry { view: holder, left: None, revoked: None, unattended: None };
 
     // The total is the longest lease of any holder.
-    if let Some(left) = holder.remaining
-        && all_others(sharing, |other| other.remaining.is_some_and(|theirs| theirs < left))
-    {
-        entry.left = Some(left);
+    if let Some(left) = holder.remaining {
+        let ends_sooner = |other: &HolderView| other.remaining.is_some_and(|theirs| theirs < left);
+        if all_others(sharing, ends_sooner) {
+            entry.left = Some(left);
+        }
     }
 
     // The lock counts as revoked if any holder is.
-    if !holder.revoked || all_others(sharing, |other| !other.revoked) {
+    let revoked_is_known = !holder.revoked || all_others(sharing, |other| !other.revoked);
+    if revoked_is_known {
         entry.revoked = Some(holder.revoked);
     }
 
     // The lock counts as unattended only if every holder is.
-    if holder.unattended || all_others(sharing, |other| other.unattended) {
+    let unattended_is_known = holder.unattended || all_others(sharing, |other| other.unattended);
+    if unattended_is_known {
         entry.unattended = Some(holder.unattended);
     }
 
@@ -110,10 +113,14 @@ pub(crate) fn find_holder<'a>(holder: &'a HolderView, token_hash: &str) -> Optio
 /// Describes the holder, or the number of holders and the latest one.
 pub(crate) fn describe_holders(holder: &HolderView) -> String {
     let latest = describe_one(holder);
-    let taken = taken(holder).map_or(String::new(), |taken| format!(" ({taken})"));
+    let usage = match taken(holder) {
+        Some(amount) => format!(" ({amount})"),
+        None => String::new(),
+    };
+
     match count(holder) {
-        0 | 1 => format!("{latest}{taken}"),
-        several => format!("{several} holders{taken}, latest {latest}"),
+        0 | 1 => format!("{latest}{usage}"),
+        several => format!("{several} holders{usage}, latest {latest}"),
     }
 }
 
