@@ -48,5 +48,5 @@ jobs:
       # The other groups need Bash 4 and GNU tools.
       - if: runner.os == 'macOS'
         run: |
-          .ci/run "$GROUP"
           cargo run --locked -- run hello -- echo held
+          .ci/run "$GROUP"

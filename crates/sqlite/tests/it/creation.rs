@@ -51,6 +51,7 @@ async fn leftovers_of_killed_creator_are_removed() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "uses /proc")]
 async fn unsupported_file_system_is_rejected() {
     let (kind, message) = open_error(Path::new("/proc/fencelock/locks.db")).await;
     assert_eq!(kind, StoreErrorKind::Config);

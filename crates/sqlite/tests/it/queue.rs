@@ -138,6 +138,7 @@ async fn set_waits_in_one_queue_and_its_turn_is_reserved() {
 
 /// Counts the context switches of eight waiters while the lock is held for a second.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "uses /proc")]
 async fn waiting_processes_do_not_poll() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(file(folder.path())).unwrap();
