@@ -94,12 +94,10 @@ pub(crate) async fn acquire(
             let grant = ballot.grant(fence, round.results());
             Ok(Reply::new(Acquired::Granted(grant)))
         }
-        Err(why) => {
+        Err(disagreement) => {
             ballot.roll_back(&mut round, QueueEntries::Removed).await;
-            match why {
-                Disagreement::Refused(why) => Ok(Reply::new(Acquired::Refused(why))),
-                Disagreement::Failed(error) => Err(error),
-            }
+            let why = disagreement.into_refusal()?;
+            Ok(Reply::new(Acquired::Refused(why)))
         }
     }
 }

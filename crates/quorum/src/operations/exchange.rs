@@ -61,12 +61,10 @@ pub(crate) async fn exchange_token(
     if is_won(round.results()) {
         return match grant(quorum, request, &mut round, by).await {
             Ok(grant) => Ok(Reply::new(Exchanged::Granted(grant))),
-            Err(why) => {
+            Err(disagreement) => {
                 lost.roll_back(quorum).await;
-                match why {
-                    Disagreement::Refused(why) => Ok(Reply::new(Exchanged::Refused(why))),
-                    Disagreement::Failed(error) => Err(error),
-                }
+                let why = disagreement.into_refusal()?;
+                Ok(Reply::new(Exchanged::Refused(why)))
             }
         };
     }

@@ -3,6 +3,7 @@
 mod clean_up;
 mod distant;
 mod entries;
+mod first_contact;
 mod giving_up;
 mod own_requests;
 mod sets;
