@@ -45,7 +45,21 @@ pub(super) struct Lease<'a> {
 impl Lease<'_> {
     /// Follows the lease. Never returns; the caller drops the future when the command ends.
     pub(super) async fn follow(&self) {
+        let last_deadline = self.follow_until_lost().await;
+        let reason = self.guard.lost().await;
+        self.lost(reason, last_deadline);
+
+        std::future::pending().await
+    }
+
+    /// Handles renewals, the time for TERM and a revoke. Returns the last deadline before the loss.
+    async fn follow_until_lost(&self) -> Moment {
         let mut deadline = self.guard.deadline();
+        if deadline == Moment::START {
+            // The lease was lost while the command started, so its deadline will not change again.
+            return deadline;
+        }
+
         let mut term_at_reached = false;
         let mut revoke_seen = false;
 
@@ -63,9 +77,7 @@ impl Lease<'_> {
                 changed = self.guard.deadline_changed(deadline) => {
                     let is_lost = changed == Moment::START || !self.guard.is_valid();
                     if is_lost {
-                        let reason = self.guard.lost().await;
-                        self.lost(reason, deadline);
-                        return std::future::pending().await;
+                        return deadline;
                     }
                     deadline = changed;
                     self.renewed(deadline);
