@@ -390,6 +390,10 @@ impl Guard {
     /// Waits until the deadline differs from `seen` because the lease was renewed, shortened or
     /// lost.
     ///
+    /// After a loss, the deadline stays at [`Moment::START`], so this never completes if `seen` is
+    /// that value. If the lock may already be lost when you read its [deadline](Guard::deadline),
+    /// check for that value first.
+    ///
     /// # Cancel safety
     ///
     /// This method is cancel safe.

@@ -146,7 +146,10 @@ impl<'a> Topology<'a> {
 /// Waits until the lease is renewed.
 async fn renewal(guard: &Guard, which: &str) {
     let left = guard.validity_left();
-    guard.deadline_changed(guard.deadline()).await;
+    let seen = guard.deadline();
+    assert!(guard.is_valid(), "the lease was lost before its {which} renewal");
+
+    guard.deadline_changed(seen).await;
     let error = guard.renewal_error();
     assert!(guard.is_valid(), "the {which} renewal had {left:?}, but failed: {error:?}");
 }
@@ -241,7 +244,7 @@ fn staggered_leases_survive() {
             guards.push(client.mutex(unused_name()).ttl(TTL).lock().await.unwrap());
             sleep(TTL / 3 / LEASES).await;
         }
-        guards[0].deadline_changed(guards[0].deadline()).await;
+        renewal(&guards[0], "next").await;
         proxy.silence_at_request(write);
         sleep(TTL).await;
         assert!(proxy.has_silenced());
