@@ -156,6 +156,23 @@ async fn four_cut_off_calls_only_double_the_allowance() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn four_cut_off_calls_only_double_an_allowance_for_acknowledgements() {
+    let (store, ..) = connected().await;
+    route(&store).capabilities.acknowledgement = millis(250);
+    let client = Client::with_store(Arc::new(store.clone()));
+    measure(&client).await;
+
+    route(&store).acquire_delay = FROZEN;
+    for _ in 0..4 {
+        client.mutex("stalled").wait(millis(800)).lock().await.unwrap_err();
+        sleep(secs(1)).await;
+    }
+
+    let took = time_to_fail(&client).await;
+    assert!(took <= SHORT + millis(502), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_prompt_grant_restores_the_limit() {
     for (nodes, client) in nearby_stores().await {
         delay_acquires(&nodes, millis(150));
