@@ -192,6 +192,12 @@ impl Quorum {
         None
     }
 
+    /// Returns whether a majority of the nodes has ever replied.
+    pub(crate) fn was_reached(&self) -> bool {
+        let replied = self.nodes.iter().filter(|node| node.has_replied()).count();
+        replied >= self.needed
+    }
+
     /// Returns how many nodes can refuse while a majority remains possible.
     pub(crate) fn spare(&self) -> usize {
         self.nodes.len() - self.needed

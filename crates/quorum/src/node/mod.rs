@@ -40,6 +40,8 @@ struct Known {
     restarted: Option<Moment>,
     /// The last request failed.
     is_failing: bool,
+    /// Some request has succeeded.
+    has_replied: bool,
 }
 
 impl Node {
@@ -67,6 +69,7 @@ impl Node {
         let now = self.clock.now();
         let mut known = self.known();
         known.is_failing = false;
+        known.has_replied = true;
 
         if let Some(at) = reply.at
             && let Some(step) = known.offset.handle_reply(at, sent, now)
@@ -145,6 +148,11 @@ impl Node {
     /// Returns whether the last request to this node failed.
     pub(crate) fn is_failing(&self) -> bool {
         self.known().is_failing
+    }
+
+    /// Returns whether any request to this node has succeeded.
+    pub(crate) fn has_replied(&self) -> bool {
+        self.known().has_replied
     }
 
     /// Returns the incarnation in the last reply that had one.

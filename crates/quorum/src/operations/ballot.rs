@@ -48,6 +48,15 @@ pub(crate) async fn acquire(
     request: &AcquireRequest,
     by: Moment,
 ) -> StoreResult<Acquired> {
+    match vote(quorum, request, by).await {
+        // A new client needs several rounds. If only a later one failed, the client must not give
+        // up as if it had never reached the quorum.
+        Err(error) if error.is_transient() && quorum.was_reached() => Err(error.partial()),
+        result => result,
+    }
+}
+
+async fn vote(quorum: &Arc<Quorum>, request: &AcquireRequest, by: Moment) -> StoreResult<Acquired> {
     max_ttl::verify(quorum, by).await?;
     let now = quorum.begin(by)?;
     check(quorum, request)?;
@@ -94,10 +103,12 @@ pub(crate) async fn acquire(
             let grant = ballot.grant(fence, round.results());
             Ok(Reply::new(Acquired::Granted(grant)))
         }
-        Err(disagreement) => {
+        Err(why) => {
             ballot.roll_back(&mut round, QueueEntries::Removed).await;
-            let why = disagreement.into_refusal()?;
-            Ok(Reply::new(Acquired::Refused(why)))
+            match why {
+                Disagreement::Refused(why) => Ok(Reply::new(Acquired::Refused(why))),
+                Disagreement::Failed(error) => Err(error),
+            }
         }
     }
 }

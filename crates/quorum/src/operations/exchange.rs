@@ -61,10 +61,12 @@ pub(crate) async fn exchange_token(
     if is_won(round.results()) {
         return match grant(quorum, request, &mut round, by).await {
             Ok(grant) => Ok(Reply::new(Exchanged::Granted(grant))),
-            Err(disagreement) => {
+            Err(why) => {
                 lost.roll_back(quorum).await;
-                let why = disagreement.into_refusal()?;
-                Ok(Reply::new(Exchanged::Refused(why)))
+                match why {
+                    Disagreement::Refused(why) => Ok(Reply::new(Exchanged::Refused(why))),
+                    Disagreement::Failed(error) => Err(error),
+                }
             }
         };
     }

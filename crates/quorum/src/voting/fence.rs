@@ -38,17 +38,6 @@ pub(crate) enum Disagreement {
     Failed(StoreError),
 }
 
-impl Disagreement {
-    /// Returns the refusal or the error that ends a call whose lease a majority had granted.
-    pub(crate) fn into_refusal(self) -> Result<Refusal, StoreError> {
-        match self {
-            Self::Refused(why) => Ok(why),
-            // Otherwise a new client would give up, as if it had never reached the quorum.
-            Self::Failed(error) => Err(error.partial()),
-        }
-    }
-}
-
 /// The replies show how far to raise a token, so more attempts than this imply a competing client.
 pub(crate) const RAISES_MAX: u32 = 3;
 

@@ -1,8 +1,13 @@
 //! A new client of a quorum gives up at the connect timeout only if no majority has answered it.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use fencelock::testing::{Fault, Operation};
+use fencelock::{
+    Client,
+    store::Store,
+    testing::{Fault, Operation},
+};
+use fencelock_quorum::QuorumStore;
 use tokio::time::{Instant, sleep};
 
 use super::distant::{Node, quorum, route};
@@ -36,6 +41,25 @@ async fn wait_continues_if_a_majority_granted_before_it_fell_silent() {
     let (result, ()) = tokio::join!(mutex.lock(), outage);
 
     assert!(result.unwrap().is_valid());
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_continues_if_a_majority_confirmed_the_maximum_ttl() {
+    let (nodes, ..) = quorum();
+    let stores = nodes.iter().map(|node| Arc::new(node.clone()) as Arc<dyn Store>);
+    let store = QuorumStore::builder(stores).verify_max_ttl().build().unwrap();
+    let client = Client::with_store(Arc::new(store));
+    for node in &nodes {
+        for _ in 0..10 {
+            node.inject(Operation::Acquire, Fault::LostRequest);
+        }
+    }
+
+    let start = Instant::now();
+    let guard = client.mutex("job").lock().await.unwrap();
+
+    assert!(guard.is_valid());
+    assert!(start.elapsed() > CONNECT_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
