@@ -335,6 +335,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "uses /proc")]
     fn proc_file_system_is_rejected() {
         let path = Path::new("/proc/fencelock/x.db");
         let error = check_file_system(path).expect_err("an unsupported file system");
