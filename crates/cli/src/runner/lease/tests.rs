@@ -129,13 +129,17 @@ async fn reported_loss_allows_one_grace_period() {
 /// On a starved machine, starting the command can take longer than the lease lasts.
 #[tokio::test]
 async fn loss_before_the_lease_is_followed_is_reported() {
-    for (on_lost, reason) in [("term", Some(StopReason::Lost)), ("ignore", None)] {
+    for on_lost in ["term", "ignore"] {
         with_schedule(&[(Key::OnLost, on_lost)], async |it| {
             let _ = it.client.danger().force_release("job").await.expect("a release");
             it.lease.guard.renew(it.lease.timing.ttl).await.expect_err("a lost lease");
 
-            let stop = it.stop_at(it.clock.now()).await;
-            assert_eq!(stop.map(|stop| stop.reason), reason);
+            // The command has only just started, so it gets no grace period.
+            let kill_at = Some(it.lease.instant(Moment::START));
+            let kill = Stop { reason: StopReason::Lost, kill_at };
+            let expected = if on_lost == "term" { Some(kill) } else { None };
+
+            assert_eq!(it.stop_at(it.clock.now()).await, expected);
             assert!(it.lease.lost.get(), "--on-lost {on_lost}");
         })
         .await;

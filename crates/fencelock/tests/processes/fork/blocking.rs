@@ -89,6 +89,7 @@ fn scenario() {
     // The parent's lease is still renewed, and its driver thread still runs.
     for _ in 0..2 {
         let before = guard.deadline();
+        assert!(guard.is_valid());
         assert!(guard.deadline_changed(before) > before, "the lease is renewed");
     }
     assert!(!guard.revoked_within(Duration::from_millis(1)), "the driver's timers still work");
