@@ -34,6 +34,7 @@ pub(crate) async fn example(url: Option<String>) -> Result<(), Box<dyn Error>> {
     let ttl = guard.ttl().await?;
     println!("recovered {}, ttl {ttl:?}", guard.name());
 
+    // `Held` means that the lock was still held when it was released.
     let released = guard.release().await;
     assert_eq!(released, Released::Held);
     Ok(())

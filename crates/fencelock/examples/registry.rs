@@ -8,6 +8,7 @@ use fencelock::registry::{Registry, RegistryProperties};
 use futures_util::{TryStreamExt as _, stream};
 use serde::Deserialize as _;
 
+/// As in Spring Boot, keys may use kebab case or camel case, and durations may use ISO 8601.
 const APPLICATION_YML: &str = "
 lock:
   redis:
@@ -33,8 +34,10 @@ pub(crate) async fn example(store: &str) -> Result<(), Box<dyn Error>> {
     let orders = Registry::new(client.clone(), properties.registry_key_prefix, properties.settings);
     let order = orders.obtain("42");
 
+    // The future runs under the lock, which is released afterwards.
     let state = order.run(|_held| async { "paid" }).await?;
 
+    // This waits for the lock for up to three seconds, and holds it until the stream ends.
     let items =
         order.run_stream_within(Duration::from_secs(3), |_held| stream::iter(["book", "pen"]));
     let items: Vec<_> = items.try_collect().await?;
