@@ -263,6 +263,21 @@ mod tests {
     }
 
     #[test]
+    fn any_reply_shows_that_the_quorum_is_reachable() {
+        let refusal = Some(Err(StoreError::unavailable("loading").reachable()));
+        assert!(error_of(&[vote(true), down(), down()]).is_reachable());
+        assert!(error_of(&[refusal, down(), down()]).is_reachable());
+        assert!(!error_of(&[None, down(), down()]).is_reachable());
+    }
+
+    #[test]
+    fn rejected_logins_are_reported_only_if_they_alone_prevent_a_majority() {
+        let rejected = || Some(Err(StoreError::unavailable("wrong password").login_rejected()));
+        assert!(error_of(&[rejected(), rejected(), down()]).is_login_rejected());
+        assert!(!error_of(&[rejected(), down(), down()]).is_login_rejected());
+    }
+
+    #[test]
     fn majority_lasts_until_the_last_needed_lease_expires() {
         let durations: Vec<_> = [5, 1, 9, 7].map(Duration::from_secs).into();
         assert_eq!(majority(durations.clone(), 1), Duration::from_secs(9));

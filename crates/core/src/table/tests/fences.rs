@@ -80,6 +80,19 @@ fn a_healed_lease_owns_only_a_token_above_the_previous_holders() {
 }
 
 #[test]
+fn a_lease_that_owns_no_token_reserves_no_range() {
+    let mut table = table();
+    let _ = grant(&mut table, WRITE, 1, ms(0));
+    let _ = release(&mut table, 1, ms(0));
+    let heal = HealRequest::new(name("k"), token(2), ttl(1_000));
+    assert_eq!(table.heal(&heal, ms(0)), Healed::Healed);
+
+    let mut renewal = RenewRequest::new(name("k"), token(2), ttl(1_000));
+    renewal.reserve = 5;
+    assert_eq!(table.renew(&[renewal], ms(0)), [Renewed::extended(millis(1_000))]);
+}
+
+#[test]
 fn token_is_the_clock_or_the_previous_token_plus_one() {
     let mut table = table();
     let first = take(&mut table, &["k"], 1, ms(0));

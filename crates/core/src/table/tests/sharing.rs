@@ -168,6 +168,18 @@ fn limit_change_applies_to_later_requests() {
 }
 
 #[test]
+fn waiter_for_every_permit_of_a_lowered_limit_keeps_its_place() {
+    let mut table = table();
+    let _ = grant(&mut table, permits(2, 3), 1, ms(0));
+    let _ = queue(&mut table, permits(2, 3), 2, ms(0));
+
+    let _ = table.set_limit(&SetLimitRequest::new(name("k"), 2), ms(1));
+    let _ = release(&mut table, 1, ms(2));
+
+    assert_eq!(hand_offs(&mut table), [2]);
+}
+
+#[test]
 fn reentry_keeps_the_fencing_token_and_bypasses_the_queue() {
     let mut table = table();
     let first = grant(&mut table, owned("job-7"), 1, ms(0));
