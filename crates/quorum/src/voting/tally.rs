@@ -287,6 +287,17 @@ mod tests {
     }
 
     #[test]
+    fn the_wait_for_missing_votes_ends_with_the_last_needed_lease() {
+        let [short, long] = [1, 5].map(|seconds| Some(Duration::from_secs(seconds)));
+        let leases = vec![long, None, short];
+
+        for (missing, expected) in [(0, short), (1, short), (2, long), (3, None), (4, None)] {
+            assert_eq!(until_expired(leases.clone(), missing), expected, "{missing} are missing");
+        }
+        assert_eq!(until_expired(Vec::new(), 1), None);
+    }
+
+    #[test]
     fn most_common_prefers_the_first_in_a_tie() {
         assert_eq!(most_common([1, 2, 2].into_iter()), Some(2));
         assert_eq!(most_common([3, 1, 1, 3].into_iter()), Some(3));
