@@ -31,8 +31,9 @@ pub(super) fn prolong(
     if record.kind == Kind::Latch
         && let Some(crowd) = &mut record.crowd
     {
-        // The steps of a latch expire together.
-        for step in &mut crowd.shares {
+        // The steps of a latch expire together, but one that was shortened may already have ended.
+        let live_steps = crowd.shares.iter_mut().filter(|step| step.end > now.lease);
+        for step in live_steps {
             step.end = step.end.max(ends);
         }
     }

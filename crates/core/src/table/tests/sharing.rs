@@ -5,7 +5,7 @@ use crate::{
     DowngradeRequest, Downgraded, EnqueueRequest, ExchangeRequest, Exchanged, Fence,
     ForceReleaseRequest, Forced, ForeignKind, InspectRequest, Inspection, Kind, LimitSet, Mode,
     NotHeld, Novelty, Refusal, Released, Renewed, RevokeRequest, Revoked, SetLimitRequest,
-    SharedHolders, Wakeup,
+    SharedHolders, ShortenRequest, Wakeup,
 };
 
 #[test]
@@ -177,6 +177,35 @@ fn waiter_for_every_permit_of_a_lowered_limit_keeps_its_place() {
     let _ = release(&mut table, 1, ms(2));
 
     assert_eq!(hand_offs(&mut table), [2]);
+}
+
+const STEP: Mode = Mode::CountDown { count: 5 };
+
+/// Returns a latch with two steps, of which the first ends at `ms(100)`.
+fn latch_with_a_shortened_step() -> LockTable {
+    let mut table = table();
+    let _ = grant(&mut table, STEP, 1, ms(0));
+    let _ = grant(&mut table, STEP, 2, ms(0));
+    let _ = table.shorten(&ShortenRequest::new(name("k"), token(1), ttl(100)), ms(0));
+    table
+}
+
+#[test]
+fn renewal_extends_only_the_live_steps_of_a_latch() {
+    for (at, expected) in [(99, &[1, 2][..]), (100, &[2])] {
+        let mut table = latch_with_a_shortened_step();
+        let _ = renew(&mut table, 2, 5_000, ms(at));
+        assert_eq!(holders(&table, ms(5_000)), expected);
+    }
+}
+
+#[test]
+fn new_step_extends_only_the_live_steps_of_a_latch() {
+    for (at, expected) in [(99, &[1, 2, 3][..]), (100, &[2, 3])] {
+        let mut table = latch_with_a_shortened_step();
+        let _ = grant(&mut table, STEP, 3, ms(at));
+        assert_eq!(holders(&table, ms(1_050)), expected);
+    }
 }
 
 #[test]
