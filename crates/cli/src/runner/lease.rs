@@ -49,7 +49,7 @@ impl Lease<'_> {
         let reason = self.guard.lost().await;
         self.lost(reason, last_deadline);
 
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     /// Handles renewals, the time for TERM and a revoke. Returns the last deadline before the loss.
