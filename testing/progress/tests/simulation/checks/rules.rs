@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use super::Judge;
 use crate::{
-    history::{Call, Outcome},
+    history::Call,
     scenario::{Disturbance, Lock, Names, Patience, StoreKind, ms},
 };
 
@@ -41,12 +41,7 @@ impl Judge<'_> {
                 Disturbance::LatencyStep(step) if is_disturbed => self.round_trip() + step * 4 / 3,
                 _ => self.round_trip(),
             };
-            let mut margin = ms(100).max(round_trip * 4);
-            if self.follows_several_stalls(call) {
-                margin *= 2;
-            }
-
-            let longest = limit + margin + TICKS;
+            let longest = limit + ms(100).max(round_trip * 4) + TICKS;
             let longest = match group.lock {
                 // These make two calls with the same limit.
                 Lock::Nested | Lock::Enqueued => longest * 2,
@@ -57,24 +52,6 @@ impl Judge<'_> {
             (wait.end.saturating_sub(wait.start) > longest)
                 .then(|| format!("{call:?} waited for over {longest:?}"))
         })
-    }
-
-    /// Returns whether lost replies had already failed four calls of the same client. They look like
-    /// slow grants, which is an exception to rule 2 in `docs/operating/load.md`.
-    fn follows_several_stalls(&self, call: &Call) -> bool {
-        let wait = self.wait_of(call);
-        let is_losing_replies = self.scenario.disturbance == Disturbance::LostReplies
-            && wait.start <= self.scenario.timeline().healed;
-        if !is_losing_replies {
-            return false;
-        }
-
-        let failed_earlier = |other: &&Call| match other.result {
-            Some((at, Outcome::Failed(_))) => at < wait.end,
-            _ => false,
-        };
-        let own_calls = self.calls.iter().filter(|it| it.request.client == call.request.client);
-        own_calls.filter(failed_earlier).count() >= 4
     }
 
     /// Checks that a name has no holder only while each of its waiters has one brief turn.
