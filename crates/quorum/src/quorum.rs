@@ -192,10 +192,10 @@ impl Quorum {
         None
     }
 
-    /// Returns whether a majority of the nodes has ever replied.
+    /// Returns whether a majority of the nodes has ever answered an acquire.
     pub(crate) fn was_reached(&self) -> bool {
-        let replied = self.nodes.iter().filter(|node| node.has_replied()).count();
-        replied >= self.needed
+        let voters = self.nodes.iter().filter(|node| node.has_voted()).count();
+        voters >= self.needed
     }
 
     /// Returns how many nodes can refuse while a majority remains possible.

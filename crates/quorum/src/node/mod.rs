@@ -40,8 +40,8 @@ struct Known {
     restarted: Option<Moment>,
     /// The last request failed.
     is_failing: bool,
-    /// Some request has succeeded.
-    has_replied: bool,
+    /// Some acquire was answered.
+    has_voted: bool,
 }
 
 impl Node {
@@ -69,7 +69,6 @@ impl Node {
         let now = self.clock.now();
         let mut known = self.known();
         known.is_failing = false;
-        known.has_replied = true;
 
         if let Some(at) = reply.at
             && let Some(step) = known.offset.handle_reply(at, sent, now)
@@ -150,9 +149,15 @@ impl Node {
         self.known().is_failing
     }
 
-    /// Returns whether any request to this node has succeeded.
-    pub(crate) fn has_replied(&self) -> bool {
-        self.known().has_replied
+    /// Records that the node answered an acquire. Other replies prove less: a server that refuses
+    /// writes still answers reads and releases, and a store may answer without asking its server.
+    pub(crate) fn note_vote(&self) {
+        self.known().has_voted = true;
+    }
+
+    /// Returns whether this node has ever answered an acquire.
+    pub(crate) fn has_voted(&self) -> bool {
+        self.known().has_voted
     }
 
     /// Returns the incarnation in the last reply that had one.

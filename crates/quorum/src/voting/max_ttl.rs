@@ -73,6 +73,7 @@ pub(crate) async fn acquire(
     let acquire = node.ask(node.store.acquire(request, by));
     // Both requests share a round trip. The acquire is polled first to keep its place in the order.
     let reply = alongside(acquire, node.refresh_restart_state(by)).await?;
+    node.note_vote();
 
     // The reply may have revealed a restart, which outdates the state.
     if is_granted(&reply.answer)

@@ -1,17 +1,16 @@
-//! A new client of a quorum gives up at the connect timeout only if no majority has answered it.
+//! A new client of a quorum gives up at the connect timeout, unless a majority has voted.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fencelock::{
-    Client,
-    store::Store,
+    config::QuorumBuilder,
     testing::{Fault, Operation},
 };
-use fencelock_quorum::QuorumStore;
+use fencelock_testkit::RedisServer;
 use tokio::time::{Instant, sleep};
 
 use super::distant::{Node, quorum, route};
-use crate::support::{millis, secs};
+use crate::support::{millis, quorum_builder, quorum_servers, secs, within};
 
 const CONNECT_TIMEOUT: Duration = secs(2);
 
@@ -44,25 +43,6 @@ async fn wait_continues_if_a_majority_granted_before_it_fell_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wait_continues_if_a_majority_confirmed_the_maximum_ttl() {
-    let (nodes, ..) = quorum();
-    let stores = nodes.iter().map(|node| Arc::new(node.clone()) as Arc<dyn Store>);
-    let store = QuorumStore::builder(stores).verify_max_ttl().build().unwrap();
-    let client = Client::with_store(Arc::new(store));
-    for node in &nodes {
-        for _ in 0..10 {
-            node.inject(Operation::Acquire, Fault::LostRequest);
-        }
-    }
-
-    let start = Instant::now();
-    let guard = client.mutex("job").lock().await.unwrap();
-
-    assert!(guard.is_valid());
-    assert!(start.elapsed() > CONNECT_TIMEOUT);
-}
-
-#[tokio::test(start_paused = true)]
 async fn wait_ends_at_the_connect_timeout_if_no_majority_answers() {
     for silent in [2, 3] {
         let (nodes, client, _) = quorum();
@@ -74,4 +54,35 @@ async fn wait_ends_at_the_connect_timeout_if_no_majority_answers() {
         assert!(error.is_no_quorum(), "{error}");
         assert!(start.elapsed() <= CONNECT_TIMEOUT + millis(100), "{silent} nodes are silent");
     }
+}
+
+/// Checks that a wait without a limit ends, whether or not the client first reads the maximum TTL.
+async fn assert_gives_up(builder: impl Fn() -> QuorumBuilder) {
+    for builder in [builder().verify_max_ttl(), builder()] {
+        let client = builder.connect_timeout(CONNECT_TIMEOUT).build().unwrap();
+
+        let error = within(client.mutex("job").lock()).await.unwrap_err();
+
+        assert!(error.is_no_quorum(), "{error}");
+    }
+}
+
+/// These servers still answer reads, and releases of a lock that they do not have.
+#[tokio::test]
+async fn wait_ends_if_writes_have_always_been_refused() {
+    let servers = quorum_servers(secs(60)).await;
+    for server in &servers {
+        server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    }
+
+    assert_gives_up(|| quorum_builder(&servers)).await;
+}
+
+/// This dialect has no restart guard, so its stores report that without asking their servers.
+#[tokio::test]
+async fn wait_ends_if_the_servers_of_another_dialect_are_down() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    servers.iter().for_each(RedisServer::kill);
+
+    assert_gives_up(|| quorum_builder(&servers).dialect("redisson")).await;
 }
