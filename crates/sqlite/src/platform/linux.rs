@@ -1,8 +1,7 @@
 //! The Linux implementation: `/proc`, inotify and open file description locks.
 
 use std::{
-    fs,
-    io::{self, BufRead as _, BufReader, Read},
+    fs, io,
     os::fd::{AsRawFd as _, OwnedFd},
     path::{Path, PathBuf},
 };
@@ -17,7 +16,7 @@ use rustix::{
     process::Pid,
 };
 
-use super::{Platform, RangeLocks};
+use super::{Platform, RangeLocks, proc_locks};
 
 pub(super) struct Linux;
 
@@ -71,10 +70,8 @@ impl Platform for Linux {
     }
 
     fn files_of_lockers(&self, inode: u64) -> Vec<PathBuf> {
-        let Ok(locks) = fs::File::open("/proc/locks") else { return Vec::new() };
-
         let mut files = Vec::new();
-        for pid in lockers(locks, inode) {
+        for pid in proc_locks::lockers(inode) {
             let Ok(descriptors) = fs::read_dir(format!("/proc/{pid}/fd")) else { continue };
             for descriptor in descriptors.flatten() {
                 if let Ok(file) = fs::read_link(descriptor.path()) {
@@ -137,26 +134,6 @@ fn untrusted(magic: u32) -> Option<String> {
     })
 }
 
-/// Returns the processes that `/proc/locks` lists for this inode number.
-///
-/// The kernel resumes the list by position at each read, so it skips an entry if an earlier lock
-/// was released meanwhile. A buffered read gets a whole page of about 75 entries at once, whereas
-/// `read_to_string` starts with a few bytes. A longer list can still lose an entry between pages.
-fn lockers(locks: impl Read, inode: u64) -> Vec<u32> {
-    let suffix = format!(":{inode}");
-    let lines = BufReader::new(locks).lines().map_while(Result::ok);
-    lines.filter_map(|line| locker(&line, &suffix)).collect()
-}
-
-/// Returns the process in a line of `/proc/locks`, if the locked file ends with `inode_suffix`.
-fn locker(line: &str, inode_suffix: &str) -> Option<u32> {
-    // A line ends with `PID MAJOR:MINOR:INODE START END`.
-    let mut fields = line.split_ascii_whitespace().rev().skip(2);
-    let file = fields.next()?;
-    let pid = fields.next()?;
-    if file.ends_with(inode_suffix) { pid.parse().ok() } else { None }
-}
-
 fn is_missing(error: &io::Error) -> bool {
     // A read fails with `ESRCH` if the process exits after the open.
     error.kind() == io::ErrorKind::NotFound
@@ -207,24 +184,6 @@ mod tests {
             assert!(untrusted(refused).expect("refused").contains(name));
         }
         assert!(untrusted(0x1234_5678).expect("unknown").contains("unknown type 0x12345678"));
-    }
-
-    /// Stands in for a `/proc/locks` that skips whatever the first read has left.
-    struct OneRead(&'static [u8]);
-
-    impl Read for OneRead {
-        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-            std::mem::take(&mut self.0).read(buffer)
-        }
-    }
-
-    #[test]
-    fn a_short_list_of_locks_is_read_at_once() {
-        let locks = OneRead(
-            b"1: POSIX  ADVISORY  WRITE 41 fe:00:1700 0 EOF\n\
-              2: POSIX  ADVISORY  READ 42 fe:00:700 1073741826 1073742335\n",
-        );
-        assert_eq!(lockers(locks, 700), [42]);
     }
 
     fn line(state: &str, threads: u32) -> Vec<u8> {

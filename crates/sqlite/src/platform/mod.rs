@@ -6,6 +6,8 @@
 #[cfg(target_os = "linux")]
 mod linux;
 mod portable;
+#[cfg(target_os = "linux")]
+mod proc_locks;
 mod sys;
 
 use std::{
