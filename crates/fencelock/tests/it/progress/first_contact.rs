@@ -49,7 +49,7 @@ async fn wait_ends_at_the_connect_timeout_if_no_majority_answers() {
         set_fault(&nodes[..silent], Some(&Fault::LostRequest));
 
         let start = Instant::now();
-        let error = client.mutex("job").lock().await.unwrap_err();
+        let error = within(client.mutex("job").lock()).await.unwrap_err();
 
         assert!(error.is_no_quorum(), "{error}");
         assert!(start.elapsed() <= CONNECT_TIMEOUT + millis(100), "{silent} nodes are silent");
