@@ -85,6 +85,8 @@ fn report_until_orphaned(wrapper: Pid, command: Pid, mut reports: &PipeWriter) {
             sys::exit_now(0);
         }
 
+        // Once the command has ended, this reaps nothing more. A scan relies on that, because the
+        // kernel's list of children can skip an entry when an earlier child is reaped.
         reap_except(&[command]);
         match wait_for_signal(&FORWARDED) {
             None | Some(Signal::CHILD) => {}
