@@ -58,6 +58,8 @@
 //!   cannot overwrite a newer holder's data.
 //! - A duplicated write is accepted twice, because both copies have the same token. Use an
 //!   idempotency key or [`sql::RAISE_ONCE`].
+//! - With asynchronous replication, a failover can give two holders the same token, and these
+//!   checks then take them for one holder. `SAFETY.md` says how to prevent that.
 //! - Reads are protected only if they also send the token.
 
 use fencelock_core::FencingToken;

@@ -90,7 +90,8 @@ ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE fences.token <= ex
 /// Works like [`RAISE`], but accepts each token only once.
 ///
 /// Use it for a transaction that must not be repeated after a lost commit reply. If it changes no
-/// row and [`HIGHEST`] returns your token, the transaction has already committed.
+/// row and [`HIGHEST`] returns your token, the transaction has already committed. That assumes
+/// that no other holder has [the same token](super#limits).
 pub const RAISE_ONCE: &str = "\
 INSERT INTO fences (name, token) VALUES ($1, $2)
 ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE fences.token < excluded.token";
