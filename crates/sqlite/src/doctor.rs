@@ -18,6 +18,7 @@ use rustix::{fs::Access, io::Errno};
 use crate::file::{
     ownership,
     path::{self, Present},
+    read_only,
 };
 
 const CONDITION: &str = "among this machine's processes that use this file, unless it is deleted";
@@ -27,11 +28,7 @@ pub(crate) async fn diagnose(store: &dyn Store, file: &Path, by: Moment) -> Diag
 
     let is_new = matches!(path::inspect(file), Ok(Present::Nothing));
     if is_new && ownership::would_exclude_others(file) {
-        checks.push(Check::unknown(
-            Check::CONNECTION,
-            "the file was not created, because it would belong to root and shut other users out",
-            "run this as the user that will use the store, or after its first lock",
-        ));
+        checks.push(not_created(file));
         return Diagnosis::new(checks, CONDITION);
     }
 
@@ -75,6 +72,19 @@ fn location(file: &Path) -> Check {
     Check::ok("location", format!("{} {state} on a local file system", file.display()))
 }
 
+fn not_created(file: &Path) -> Check {
+    if read_only::is_read_only(file) {
+        let detail = format!("the file cannot be created, because {}", read_only::CAUSE);
+        return Check::unknown(Check::CONNECTION, detail, read_only::REMEDY);
+    }
+
+    Check::unknown(
+        Check::CONNECTION,
+        "the file was not created, because it would belong to root and shut other users out",
+        "run this as the user that will use the store, or after its first lock",
+    )
+}
+
 fn links(file: &Path) -> Option<Check> {
     let metadata = file.metadata().ok()?;
     if !metadata.is_file() {
@@ -103,6 +113,11 @@ fn permissions(file: &Path, is_new: bool) -> Check {
     let paths = [folder, database, wal, shm];
 
     if let Some(path) = paths.into_iter().find(|path| is_denied(path)) {
+        if read_only::is_read_only(path) {
+            let detail = format!("cannot write to {}: {}", path.display(), read_only::CAUSE);
+            return Check::fail(NAME, detail, read_only::REMEDY);
+        }
+
         let user = rustix::process::geteuid().as_raw();
         let detail = format!("this user cannot write to {}; run the fix as root", path.display());
         let own_folder_exists = folder == path::folder(file);
@@ -187,6 +202,10 @@ async fn wakeups(store: &dyn Store, file: &Path, by: Moment) -> Check {
 
     match store.listen(Arc::new(Discard), by).await {
         Ok(_) => Check::ok("wakeups", "waiters can be notified"),
+        Err(_) if read_only::is_read_only(path::folder(file)) => {
+            let detail = format!("waiters cannot be notified: {}", read_only::CAUSE);
+            Check::warn("wakeups", detail, read_only::REMEDY)
+        }
         Err(error) => Check::warn(
             "wakeups",
             format!("waiters must poll: {error}"),

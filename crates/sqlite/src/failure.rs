@@ -5,6 +5,8 @@ use std::path::Path;
 use fencelock_store::{Outcome, StoreError, StoreErrorKind};
 use rusqlite::ffi;
 
+use crate::file::read_only;
+
 /// The message for a file that this user may not open or write.
 pub(crate) const PERMISSION_DENIED: &str = "permission denied: this user must be able to write the \
     file, its -wal and -shm files and their folder; to share them, give all four the same group, \
@@ -124,8 +126,8 @@ impl Failure {
     ///
     /// A busy file shows that the store exists, so every wait continues. A missing log may need an
     /// operator, so only an explicit wait does.
-    pub(crate) fn into_store_error(self, path: &Path) -> StoreError {
-        let path = path.display();
+    pub(crate) fn into_store_error(self, file: &Path) -> StoreError {
+        let path = file.display();
         match self {
             Self::Store(error) => error,
             Self::Busy | Self::NotOpen => StoreError::unavailable(format!(
@@ -152,7 +154,13 @@ impl Failure {
                     }
                     (Phase::Committing, _) => Outcome::Unknown,
                 };
-                StoreError::new(kind, outcome, format!("sqlite:{path}: {what}")).with_source(error)
+
+                let message = if kind == StoreErrorKind::Denied && read_only::affects(file) {
+                    format!("sqlite:{path}: {}; {}", read_only::CAUSE, read_only::REMEDY)
+                } else {
+                    format!("sqlite:{path}: {what}")
+                };
+                StoreError::new(kind, outcome, message).with_source(error)
             }
         }
     }

@@ -2,6 +2,7 @@
 
 mod advice;
 mod other_servers;
+mod read_only;
 mod replicas;
 
 use std::fs;

@@ -13,6 +13,7 @@ use crate::{
     file::{
         hard_links,
         path::{self, FileId},
+        read_only,
     },
     platform::platform,
 };
@@ -73,7 +74,11 @@ impl LogPaths {
     /// program has removed the log, the recorded name decides.
     pub(crate) fn refuse_alias(&self) -> Result<(), Failure> {
         let (cause, fix) = if self.is_mounted_without_log() {
-            ("is mounted without its folder", "mount the whole folder")
+            if read_only::is_read_only(&self.database) {
+                ("is mounted read-only and without its folder", "mount the whole folder read-write")
+            } else {
+                ("is mounted without its folder", "mount the whole folder")
+            }
         } else if hard_links::exist(&self.database) && !self.is_original() {
             (
                 "has another hard link",

@@ -6,4 +6,5 @@ pub(crate) mod log;
 pub(crate) mod log_guard;
 pub(crate) mod ownership;
 pub(crate) mod path;
+pub(crate) mod read_only;
 pub(crate) mod schema;

@@ -10,7 +10,7 @@ use std::{
 
 use fencelock_store::{Outcome, StoreError, StoreErrorKind};
 
-use crate::platform::platform;
+use crate::{file::read_only, platform::platform};
 
 /// Validates a path's syntax and makes it absolute.
 ///
@@ -246,7 +246,7 @@ pub(crate) fn io_failure(path: &Path, what: &str, error: io::Error) -> StoreErro
 fn reason(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => "this user lacks access",
-        io::ErrorKind::ReadOnlyFilesystem => "the file system is read-only",
+        io::ErrorKind::ReadOnlyFilesystem => read_only::CAUSE,
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "the disk is full",
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
             "a path component is not a folder"
