@@ -1,82 +1,15 @@
 //! Tests job control: the foreground process group, `^C`, `^Z` and `fg`.
-//!
-//! Each test types into an interactive bash on a new pseudo-terminal, which `setsid --ctty` makes
-//! the controlling terminal.
 
-use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::process::{Child, Command};
-use std::sync::{Arc, Mutex};
+use std::fs;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
-use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
-use tempfile::TempDir;
+use rustix::process::Pid;
 
-use crate::support::driver::{
-    children_of, driver_path, eventually, is_alive, is_stopped, name_of, read_pid, stat, until,
-};
-
-struct Terminal {
-    shell: Child,
-    keyboard: File,
-    screen: Arc<Mutex<String>>,
-    directory: TempDir,
-}
+use crate::support::driver::{eventually, is_alive, is_stopped, name_of, read_pid, stat, until};
+use crate::support::terminal::Terminal;
 
 impl Terminal {
-    fn start() -> Self {
-        let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-        let master = openpt(flags).unwrap();
-        grantpt(&master).unwrap();
-        unlockpt(&master).unwrap();
-        let line = ioctl_tiocgptpeer(&master, flags).unwrap();
-        let directory = TempDir::new().unwrap();
-        let shell = crate::support::default_signals::command("setsid")
-            .args(["--ctty", "--wait", "bash", "--norc", "--noprofile", "-i"])
-            .env("PS1", "")
-            .env("DIR", directory.path())
-            .env("RUN", driver_path())
-            .env_remove("PROMPT_COMMAND")
-            .stdin(line.try_clone().unwrap())
-            .stdout(line.try_clone().unwrap())
-            .stderr(line)
-            .spawn()
-            .unwrap();
-        let keyboard = File::from(master);
-        let screen = Arc::new(Mutex::new(String::new()));
-        let (mut from, to) = (keyboard.try_clone().unwrap(), Arc::clone(&screen));
-        std::thread::spawn(move || {
-            let mut buffer = [0; 4096];
-            // Ends with an error when the last process of the terminal is gone.
-            while let Ok(length) = from.read(&mut buffer) {
-                to.lock().unwrap().push_str(&String::from_utf8_lossy(&buffer[..length]));
-            }
-        });
-        let terminal = Self { shell, keyboard, screen, directory };
-        terminal.type_in("stty -echo; echo rea'dy'\n");
-        terminal.shows("ready");
-        terminal
-    }
-
-    fn type_in(&self, keys: &str) {
-        (&self.keyboard).write_all(keys.as_bytes()).unwrap();
-    }
-
-    #[track_caller]
-    fn shows(&self, text: &str) {
-        let start = Instant::now();
-        while !self.screen.lock().unwrap().contains(text) {
-            let late = start.elapsed() > crate::support::LIMIT;
-            assert!(!late, "{text:?} never shown: {:?}", self.screen.lock().unwrap());
-            std::thread::sleep(Duration::from_millis(2));
-        }
-    }
-
-    fn file(&self, name: &str) -> std::path::PathBuf {
-        self.directory.path().join(name)
-    }
-
     /// Starts the driver in the foreground on a loop, and returns the wrapper's and command's pids.
     ///
     /// The command is bash because dash uses vfork. If its child is stopped before exec, dash waits
@@ -95,16 +28,6 @@ impl Terminal {
     fn foreground_group(&self, of: Pid) -> Option<i32> {
         let text = fs::read_to_string(format!("/proc/{of}/stat")).ok()?;
         text.get(text.rfind(')')? + 1..)?.split_ascii_whitespace().nth(5)?.parse().ok()
-    }
-}
-
-impl Drop for Terminal {
-    fn drop(&mut self) {
-        for shell in children_of(Pid::from_child(&self.shell)) {
-            let _ = kill_process(shell, Signal::KILL);
-        }
-        let _ = self.shell.kill();
-        let _ = self.shell.wait();
     }
 }
 
@@ -152,7 +75,7 @@ fn ctrl_c_ends_the_command_and_enclosing_script() {
     until("the script has ended", || !is_alive(script));
     terminal.type_in("echo code=$?.\n");
     terminal.shows("code=130.");
-    assert!(!terminal.screen.lock().unwrap().contains("went-on"));
+    assert!(!terminal.screen().contains("went-on"));
 }
 
 #[test]

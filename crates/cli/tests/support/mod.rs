@@ -5,6 +5,7 @@ pub(crate) mod default_signals;
 pub(crate) mod driver;
 pub(crate) mod exclusion;
 pub(crate) mod faults;
+pub(crate) mod terminal;
 
 use std::ffi::OsStr;
 use std::fs;
