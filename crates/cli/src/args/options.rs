@@ -138,7 +138,8 @@ pub(crate) struct StoreArgs {
     /// Get the store's password from CMD
     ///
     /// The shell command must print the same lines as a password file, within 20 seconds. It runs
-    /// again every two minutes and after a rejection. Not allowed in a discovered ./fencelock.toml.
+    /// again every two minutes and after a rejection. It cannot prompt on the terminal. Not allowed
+    /// in a discovered ./fencelock.toml.
     #[arg(long, value_name = "CMD", hide_short_help = true)]
     pub(super) store_password_command: Option<String>,
     /// Redis key format [default: native]

@@ -48,7 +48,13 @@ fn read(child: &mut Child, timeout: Duration, bytes_max: u64) -> io::Result<(Vec
     while bytes.len() as u64 <= bytes_max {
         let left = Timespec::try_from(timeout.saturating_sub(start.elapsed())).unwrap_or_default();
         match poll(&mut [PollFd::new(&pipe, PollFlags::IN)], Some(&left)) {
-            Ok(0) => return Err(io::Error::other(format!("it timed out after {timeout:?}"))),
+            Ok(0) => {
+                // The helper has its own process group, which is suspended if it uses the terminal.
+                return Err(io::Error::other(format!(
+                    "it timed out after {timeout:?} (it cannot prompt on the terminal, so log in \
+                     or unlock it first)"
+                )));
+            }
             Err(Errno::INTR) => continue,
             Err(error) => return Err(error.into()),
             Ok(_) => {}

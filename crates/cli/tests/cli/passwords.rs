@@ -3,6 +3,7 @@
 use fencelock_testkit::RedisServer;
 
 use crate::support::Fixture;
+use crate::support::terminal::Terminal;
 
 const SECRET: &str = "s3cret-pass";
 
@@ -174,4 +175,16 @@ fn passwords_in_metadata_and_paths_are_hidden() {
         let output = format!("{:?}", fixture.run(words));
         assert!(output.contains(expected) && !output.contains(SECRET), "{output}");
     }
+}
+
+#[test]
+fn password_command_that_prompts_is_told_that_it_cannot() {
+    let server = RedisServer::start();
+    let fixture = Fixture::on(&server).set("FENCELOCK", env!("CARGO_BIN_EXE_fencelock"));
+    let terminal = Terminal::start_with(|shell| fixture.prepare(shell));
+
+    terminal
+        .type_in("\"$FENCELOCK\" ls --store-password-command 'head -1 /dev/tty'; echo code=$?\n");
+    terminal.shows("code=78");
+    assert!(terminal.screen().contains("cannot prompt"), "{}", terminal.screen());
 }
