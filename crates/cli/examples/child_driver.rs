@@ -16,6 +16,7 @@
 #[allow(dead_code, unused_imports)] // The command line uses the rest.
 mod child;
 
+use std::cell::Cell;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
@@ -111,6 +112,7 @@ async fn drive(
         still_valid: &|| invalid_at.is_none_or(|deadline| !deadline.is_past()),
         notice: &|notice: Notice| eprintln!("notice: {notice:?}: {notice}"),
         left_behind_grace: options.left_behind_grace,
+        is_finishing: &Cell::new(false),
         is_nested: false,
     };
 

@@ -29,6 +29,7 @@ use std::panic;
 use std::process::ExitCode;
 
 use clap::CommandFactory;
+use rustix::process::Signal;
 
 use crate::args::{Cli, usage};
 use crate::base::console::{Console, Level};
@@ -49,8 +50,8 @@ fn main() -> ExitCode {
         }
     };
 
-    match end {
-        Ok(code) => ExitCode::from(code),
+    let code = match end {
+        Ok(code) => code,
         Err(failure) => {
             if let Some(message) = failure.message() {
                 Console::new(Level::Quiet).error(message);
@@ -58,7 +59,12 @@ fn main() -> ExitCode {
             if let Some(signal) = failure.signal() {
                 child::die_of(signal);
             }
-            ExitCode::from(failure.code())
+            failure.code()
         }
+    };
+
+    if child::is_keyboard_interrupt(code) {
+        child::die_of(Signal::INT);
     }
+    ExitCode::from(code)
 }

@@ -77,10 +77,11 @@ pub(crate) fn run() -> String {
 The lock is held until the command exits. Closing standard input does not
 release it; send a signal to fencelock or to the command.
 
-When the command exits, processes left in its process group receive TERM, and
-KILL after --grace. A daemon that left the group (setsid) keeps running without
-the lock, whatever the exit code. When fencelock stops the command on Linux, it
-also stops descendants outside the group, if it may signal them.
+When the command exits, processes left in its process group get --grace to
+finish under the lock. They then receive TERM, and KILL after another --grace.
+A daemon that left the group (setsid) keeps running without the lock, whatever
+the exit code. When fencelock stops the command on Linux, it also stops
+descendants outside the group, if it may signal them.
 "
     ))
 }

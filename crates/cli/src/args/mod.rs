@@ -139,7 +139,7 @@ pub(crate) struct Run {
     /// TERM-to-KILL delay [default: min(2s, TTL/4)]
     ///
     /// The grace period plus a margin for KILL (2% of the TTL, at least 20ms) must fit in half of
-    /// the TTL.
+    /// the TTL. Processes that outlive COMMAND also get this long to finish before their TERM.
     #[arg(long, value_name = "DURATION")]
     pub(crate) grace: Option<String>,
     /// Keep the lock for at least this long

@@ -26,6 +26,7 @@
 mod activation;
 mod capture;
 mod clock;
+mod keyboard;
 mod message;
 mod outcome;
 mod platform;
@@ -43,6 +44,7 @@ mod watchdog;
 pub(crate) use activation::is_own_pid;
 pub(crate) use capture::capture;
 pub(crate) use clock::{Clock, Deadline};
+pub(crate) use keyboard::is_keyboard_interrupt;
 pub(crate) use outcome::{Notice, Outcome, Stop, StopReason};
 pub(crate) use platform::{parent_of, start_time};
 pub(crate) use probe::probe;

@@ -78,8 +78,8 @@ impl fmt::Display for Notice {
         match *self {
             Notice::LeftBehind(count) => write!(
                 f,
-                "stopping {} that the command left running (to let background work finish, wait \
-                 for it in the command)",
+                "stopping {} that the command left running, so its output may be incomplete (after \
+                 a normal exit, a longer --grace gives such work more time to finish)",
                 processes(count),
             ),
             Notice::Detached(count) => write!(

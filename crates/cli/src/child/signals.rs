@@ -168,6 +168,11 @@ pub(super) fn stop_self() -> io::Result<()> {
     Ok(kill_process(getpid(), Signal::STOP)?)
 }
 
+/// Stops the whole job as the terminal does for a read in the background, unless it is orphaned.
+pub(super) fn ask_for_terminal() -> io::Result<()> {
+    Ok(rustix::process::kill_current_process_group(Signal::TTIN)?)
+}
+
 /// Stops the whole job that this process belongs to, as the terminal does it for `^Z`: a shell
 /// waits for the job's leader, which may be a script around us.
 pub(super) fn stop_own_job() -> io::Result<()> {

@@ -39,6 +39,16 @@ impl Scope {
     }
 }
 
+/// A process and the file that it runs. A tool that a script starts with `exec` is a new program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Program {
+    pub(super) pid: Pid,
+    /// As in [`Process`]. It tells the users of one pid apart.
+    pub(super) started: u64,
+    /// The inode of the executable, if it is known.
+    pub(super) executable: Option<u64>,
+}
+
 /// A process could not be signalled because it belongs to another user.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NotPermitted;
@@ -51,8 +61,8 @@ pub(super) trait Tree {
     /// Counts the processes in `scope` that have not exited. Returns at least 1 when unsure.
     fn living(&mut self, scope: Scope) -> usize;
 
-    /// Lists the members of the command's group. Returns `None` if they cannot be found.
-    fn group_members(&self) -> Option<Vec<Pid>>;
+    /// Lists the programs that a TERM to `scope` reaches. Returns `None` if they cannot be found.
+    fn programs(&self, scope: Scope) -> Option<Vec<Program>>;
 
     /// Records the current descendants, if they could not be found after their parents exit.
     fn remember(&mut self) {}

@@ -46,6 +46,7 @@ impl Job {
     fn start(words: &[&str], script: &str) -> Self {
         let fixture = Fixture::new();
         fixture.write("tool", TOOL);
+        fixture.write("steps", TWO_STEPS);
         let rest = ["job", "--ttl=10s", "--grace=4s", "--", "sh", "-c", script];
         let wrapper = fixture.start([words, &rest].concat());
 
@@ -255,4 +256,58 @@ fn tool_started_after_the_term_gets_only_kill() {
 
     assert_eq!(job.fixture.read("late"), "");
     assert!(!process_exists(job.fixture.read("late.pid").trim().parse().unwrap()));
+}
+
+/// Survives a TERM during its first step, and then runs `$1`.
+const TWO_STEPS: &str = r#"trap 'echo TERM >> first' TERM; echo $$ > first.pid
+    while [ -e first.pid ] && [ ! -s first ]; do sleep 0.02; done; eval "$1""#;
+
+/// Runs `script`, whose first step survives one stop, and stops its next step for another reason.
+#[track_caller]
+fn assert_next_step_gets_one_term(words: &[&str], script: &str, first: Cause, second: Cause) {
+    let mut job = Job::start(words, script);
+    job.wait_for("first.pid");
+    job.stop(first);
+    job.wait_for("late.pid");
+    job.stop(second);
+
+    job.tools = vec!["first", "late"];
+    job.assert_one_term_each();
+}
+
+const NEXT_STEP: &str = "exec sh steps 'sh tool late & wait; wait'";
+
+#[test]
+fn loss_reaches_the_step_after_a_revoke() {
+    assert_next_step_gets_one_term(RUN, NEXT_STEP, Cause::Revoke, Cause::Loss);
+}
+
+#[test]
+fn revoke_reaches_the_step_after_a_term() {
+    assert_next_step_gets_one_term(RUN_WITH_KILL, NEXT_STEP, Cause::Term, Cause::Revoke);
+}
+
+#[test]
+fn term_reaches_the_step_after_a_revoke_with_kill() {
+    assert_next_step_gets_one_term(RUN_WITH_KILL, NEXT_STEP, Cause::Revoke, Cause::Term);
+}
+
+#[test]
+fn failed_health_check_reaches_the_step_after_a_term() {
+    assert_next_step_gets_one_term(ELECT, NEXT_STEP, Cause::Term, Cause::Unhealthy);
+}
+
+#[test]
+fn loss_reaches_the_next_step_of_a_detached_script() {
+    let script = "setsid sh steps 'sh tool late & wait; wait' & wait";
+    assert_next_step_gets_one_term(RUN, script, Cause::Revoke, Cause::Loss);
+}
+
+#[test]
+fn on_linux_loss_reaches_a_tool_that_has_replaced_its_script() {
+    // The copy is another executable, even where `sh` is Bash.
+    let script = r#"cp "$(command -v bash)" .; exec sh steps 'exec ./bash tool late'"#;
+    for target in ["--forward-to=group", "--forward-to=command"] {
+        assert_next_step_gets_one_term(&["run", target], script, Cause::Revoke, Cause::Loss);
+    }
 }

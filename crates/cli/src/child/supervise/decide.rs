@@ -68,8 +68,6 @@ pub(super) struct History {
     last: Option<Arrival>,
     /// Counts each TERM, and each INT that arrives while the command is being stopped.
     pub(super) end_requests: u32,
-    /// Whether any signal was forwarded.
-    pub(super) saw_signal: bool,
     /// Whether TERM, INT or QUIT was forwarded. HUP is separate because it may only reload.
     pub(super) end_requested: bool,
     pub(super) hung_up: bool,
@@ -88,7 +86,6 @@ impl History {
             self.last = Some(arrival);
         }
 
-        self.saw_signal = true;
         self.end_requested |= matches!(signal, Signal::TERM | Signal::INT | Signal::QUIT);
         self.hung_up |= signal == Signal::HUP;
 
@@ -228,7 +225,6 @@ mod tests {
             let (history, _) = to_wrapper(situation, signals);
             let recorded = (history.end_requests, history.end_requested, history.hung_up);
             assert_eq!(recorded, expected, "{signals:?} in {situation:?}");
-            assert!(history.saw_signal);
         }
     }
 }

@@ -13,12 +13,18 @@
 //! counting.
 
 use std::io;
+use std::time::Duration;
 
 use rustix::process::Signal;
 
+use super::super::clock::{Clock, Deadline};
 use super::super::outcome::{Notice, StopReason};
-use super::super::signals::{can_be_resumed, stop_own_job, stop_self};
+use super::super::signals::{ask_for_terminal, can_be_resumed, stop_own_job, stop_self};
+use super::super::terminal::Terminal;
 use super::Supervisor;
+
+/// How soon a command tries the terminal again, if its job cannot be suspended to wait for it.
+const TERMINAL_RETRY: Duration = Duration::from_millis(200);
 
 impl Supervisor<'_> {
     /// Handles a suspension by the terminal, a forwarded TSTP or another process.
@@ -40,10 +46,14 @@ impl Supervisor<'_> {
             return lent;
         }
 
+        if wants_terminal {
+            return self.wait_for_terminal();
+        }
+
         if self.stop_with_child {
             return self.suspend_with_command(stop_self);
         }
-        if !terminal.is_lent() && !wants_terminal {
+        if !terminal.was_lent() {
             // Another process suspended it. Keep the lease until it is resumed.
             return Ok(());
         }
@@ -57,14 +67,41 @@ impl Supervisor<'_> {
         Ok(())
     }
 
+    /// Passes TSTP on. This process stops when the command does.
+    pub(super) fn on_suspend(&mut self) {
+        // Without the wrapper, the kernel would discard a `^Z` that no shell can undo.
+        let is_in_front = self.child.terminal.as_ref().is_some_and(Terminal::is_ours);
+        if is_in_front && !can_be_resumed() {
+            return;
+        }
+        // Only the command's suspension is reported, so nothing would resume what it left running.
+        if self.ended.is_some() {
+            return;
+        }
+
+        self.stop_with_child = true;
+        self.signal(Signal::TSTP);
+    }
+
+    /// Suspends this job until a shell, or an enclosing `run`, gives it the terminal.
+    fn wait_for_terminal(&mut self) -> io::Result<()> {
+        // An orphaned job is not suspended, and therefore gets no CONT.
+        self.continue_at = Some(Deadline::after(Clock::Monotonic, TERMINAL_RETRY));
+        if can_be_resumed() { self.suspend_with_command(ask_for_terminal) } else { Ok(()) }
+    }
+
+    pub(super) fn reclaim_terminal(&mut self) {
+        if let Some(terminal) = &mut self.child.terminal {
+            terminal.reclaim_from(self.child.pid);
+        }
+    }
+
     /// Suspends the whole group, reclaims the terminal and suspends this process.
     fn suspend_with_command(&mut self, stop: fn() -> io::Result<()>) -> io::Result<()> {
         self.stop_with_child = false;
         // A member that handles TSTP must not work on while the lease is not renewed.
         self.signal(Signal::STOP);
-        if let Some(terminal) = &self.child.terminal {
-            terminal.reclaim();
-        }
+        self.reclaim_terminal();
 
         // This returns once the process is resumed, with the CONT still queued.
         stop()
@@ -73,6 +110,7 @@ impl Supervisor<'_> {
     /// Resumes the command after a CONT, or kills it if the lease has expired.
     pub(super) fn on_continue(&mut self) {
         self.stop_with_child = false;
+        self.continue_at = None;
         if !(self.controls.still_valid)() {
             self.note(StopReason::ResumedTooLate, Notice::ResumedTooLate);
             self.kill();
@@ -81,7 +119,8 @@ impl Supervisor<'_> {
 
         let pid = self.child.pid;
         if let Some(terminal) = &mut self.child.terminal
-            && terminal.is_lent()
+            && self.ended.is_none()
+            && terminal.was_lent()
             && terminal.is_ours()
         {
             // Fails only for a terminal that is gone; the command will find out itself.

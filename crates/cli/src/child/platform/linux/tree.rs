@@ -2,6 +2,7 @@
 
 use std::ffi::CStr;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::{fs, io};
 
 use rustix::io::Errno;
@@ -12,7 +13,7 @@ use super::sweep::Sweep;
 use super::{WATCHDOG_NAME, reaper, sys};
 use crate::child::clock::Deadline;
 use crate::child::tree::{
-    Lineage, NotPermitted, Process, Scope, Tree, parse_pid, with_descendants,
+    Lineage, NotPermitted, Process, Program, Scope, Tree, parse_pid, with_descendants,
 };
 
 pub(super) struct ProcTree {
@@ -73,9 +74,8 @@ impl ProcTree {
         let mut members = self.members().unwrap_or_default();
         if signal != Signal::KILL {
             self.survey = Survey::of(&members, self.lineage.command);
-            // Deliver the signal only once: a nested `run` forwards it to its own command.
-            let nested = with_descendants(&members, |process| is_named(process, reaper::NAME));
-            members.retain(|process| !self.is_in_group(process) && !nested.contains(process));
+            remove_nested(&mut members);
+            members.retain(|process| !self.is_in_group(process));
         }
 
         let mut result = Ok(());
@@ -150,11 +150,14 @@ impl Tree for ProcTree {
         if denied { Err(NotPermitted) } else { Ok(()) }
     }
 
-    fn group_members(&self) -> Option<Vec<Pid>> {
+    fn programs(&self, scope: Scope) -> Option<Vec<Program>> {
         // Without the reaper in `/proc`, a scan would report an empty group.
         self.reaper?;
-        let members = self.scan(Scope::Group)?;
-        Some(members.iter().map(|process| process.pid).collect())
+
+        let mut members = self.scan(scope)?;
+        remove_nested(&mut members);
+        members.retain(|process| process.is_alive && !is_helper(process));
+        Some(members.iter().map(program_of).collect())
     }
 
     fn prepare_kill(&mut self, until: Deadline) {
@@ -185,6 +188,18 @@ impl Tree for ProcTree {
         }
         living
     }
+}
+
+/// Removes the command of a nested `run`, which forwards signals to that command itself.
+fn remove_nested(members: &mut Vec<Process>) {
+    let nested = with_descendants(members, |process| is_named(process, reaper::NAME));
+    members.retain(|process| !nested.contains(process));
+}
+
+fn program_of(process: &Process) -> Program {
+    let file = fs::metadata(format!("/proc/{}/exe", process.pid));
+    let executable = file.ok().map(|file| file.ino());
+    Program { pid: process.pid, started: process.started, executable }
 }
 
 /// Lists descendants without reading the whole process table, which would delay a TERM on a busy

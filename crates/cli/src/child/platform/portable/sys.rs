@@ -9,6 +9,7 @@ use std::{mem, ptr};
 
 use rustix::process::Signal;
 
+use crate::child::keyboard;
 use crate::child::sys::{check, set_of};
 
 static PIPE: AtomicI32 = AtomicI32::new(-1);
@@ -35,6 +36,11 @@ extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) 
     let may_be_own = matches!(signal, libc::SIGPIPE | libc::SIGTSTP);
     // SAFETY: the kernel passes a valid `info`; getpid and write are async-signal-safe.
     unsafe {
+        let is_from_kernel = (*info).si_pid() == 0;
+        if is_from_kernel {
+            keyboard::record(signal);
+        }
+
         let is_own = may_be_own && (*info).si_pid() == libc::getpid();
         if !is_own {
             let [low_byte, ..] = signal.to_le_bytes();

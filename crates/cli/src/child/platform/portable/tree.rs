@@ -9,7 +9,9 @@ use std::process::Command;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 
-use crate::child::tree::{NotPermitted, Process, Scope, Tree, parse_pid, with_descendants};
+use crate::child::tree::{
+    NotPermitted, Process, Program, Scope, Tree, parse_pid, with_descendants,
+};
 
 pub(super) struct GroupTree {
     command: Pid,
@@ -80,10 +82,17 @@ impl Tree for GroupTree {
         result
     }
 
-    fn group_members(&self) -> Option<Vec<Pid>> {
-        let table = ps(&["-A"])?;
-        let members = table.iter().filter(|process| process.group == Some(self.command));
-        Some(members.map(|process| process.pid).collect())
+    fn programs(&self, scope: Scope) -> Option<Vec<Program>> {
+        let is_wanted =
+            |group| self.groups.contains(&group) && scope.includes(group == self.command);
+
+        let mut programs = Vec::new();
+        for Process { pid, group, started, .. } in ps(&["-A"])? {
+            if group.is_some_and(is_wanted) {
+                programs.push(Program { pid, started, executable: None });
+            }
+        }
+        Some(programs)
     }
 
     fn remember(&mut self) {
