@@ -51,8 +51,8 @@ fn read(child: &mut Child, timeout: Duration, bytes_max: u64) -> io::Result<(Vec
             Ok(0) => {
                 // The helper has its own process group, which is suspended if it uses the terminal.
                 return Err(io::Error::other(format!(
-                    "it timed out after {timeout:?} (it cannot prompt on the terminal, so log in \
-                     or unlock it first)"
+                    "it timed out after {timeout:?} (the command cannot prompt; if it needs a login, \
+                     log in first)"
                 )));
             }
             Err(Errno::INTR) => continue,

@@ -16,5 +16,9 @@ pub(super) fn record(signal: i32) {
 
 /// Returns whether `exit_code` reports a `^C` that this process has received.
 pub(crate) fn is_keyboard_interrupt(exit_code: u8) -> bool {
-    i32::from(exit_code) == 128 + libc::SIGINT && WAS_INTERRUPTED.load(Ordering::Relaxed)
+    i32::from(exit_code) == 128 + libc::SIGINT && was_interrupted()
+}
+
+pub(super) fn was_interrupted() -> bool {
+    WAS_INTERRUPTED.load(Ordering::Relaxed)
 }

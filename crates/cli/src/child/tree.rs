@@ -64,6 +64,11 @@ pub(super) trait Tree {
     /// Lists the programs that a TERM to `scope` reaches. Returns `None` if they cannot be found.
     fn programs(&self, scope: Scope) -> Option<Vec<Program>>;
 
+    /// Returns whether a member of the group is known to be suspended for using the terminal.
+    fn waits_for_terminal(&self) -> bool {
+        false
+    }
+
     /// Records the current descendants, if they could not be found after their parents exit.
     fn remember(&mut self) {}
 

@@ -1,5 +1,8 @@
 //! After a command exits by itself, its group may finish under the lock for one grace period.
 
+use std::process::Command;
+use std::time::Duration;
+
 use fencelock_testkit::process::Signal;
 use fencelock_testkit::{Process, eventually, process_exists};
 
@@ -49,9 +52,12 @@ fn lock_is_held_until_the_group_is_empty(fixture: &Fixture) {
 }
 
 fn loss_stops_the_group_at_once(fixture: &Fixture) {
-    // The first renewal finds the loss at the latest, and precedes the end of this grace period.
-    let (run, helper) = start(fixture, "run", &["--ttl=40s", "--grace=19s"]);
+    // The first renewal finds the loss at the latest, over 5 s before this grace period ends.
+    let (mut run, helper) = start(fixture, "run", &["--ttl=40s", "--grace=19s"]);
     assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
+
+    wait_for_stderr(&mut run, "was lost");
+    eventually(Duration::from_secs(5), "the helper ends", || !process_exists(helper));
     assert_cut_short(run, helper, 79);
 }
 
@@ -81,20 +87,27 @@ fn ctrl_c_stops_the_group_at_once() {
     terminal.type_in(&format!("\"$FENCELOCK\" run job {} -- bash script\n", LONG_GRACE.join(" ")));
     let helper = helper(&fixture);
 
+    // `ps` marks the processes in the foreground with a plus sign.
+    eventually(LIMIT, "the wrapper has the terminal", || {
+        let state = Command::new("ps").args(["-o", "stat=", "-p", &helper.to_string()]).output();
+        !state.unwrap().stdout.contains(&b'+')
+    });
     terminal.type_in("\x03");
     terminal.shows(WARNING);
-    eventually(LIMIT, "the helper ends", || !process_exists(helper));
+    terminal.type_in("echo code=$?\n");
+    terminal.shows("code=130");
+    assert!(!process_exists(helper));
 }
 
 #[test]
-fn max_hold_limits_the_wait() {
+fn max_hold_limits_the_wait_and_keeps_the_exit_code() {
     let fixture = Fixture::new();
     let script = "sleep 2; sleep 100 & echo $! > pid";
-    let mut run = fixture.start(["run", "job", "--max-hold=10s", "--grace=4500ms", "-c", script]);
+    let mut run = fixture.start(["run", "job", "--max-hold=20s", "--grace=9500ms", "-c", script]);
     let helper = helper(&fixture);
 
     let ended = finish(&mut run);
-    assert_eq!(ended.code, 79, "{ended:?}");
+    assert_eq!(ended.code, 0, "{ended:?}");
     assert!(ended.stderr.contains("--max-hold"), "{ended:?}");
     assert!(!process_exists(helper));
 }

@@ -153,6 +153,13 @@ cases! {
     prompt_with_every_stream_redirected: Case { line: ": | $LOCK bash job 2>&1 | cat", ..PROMPT },
     prompt_in_a_command_substitution: Case { line: "text=$($LOCK bash job)", ..PROMPT },
     prompt_under_two_locks: Case { line: "$LOCK ../fencelock run inner -- bash job | cat", ..PROMPT },
+    on_linux_prompt_under_timeout: Case { line: "$LOCK timeout --foreground 99 bash job | cat", ..PROMPT },
+    on_linux_filter_that_needs_the_terminal: Case {
+        line: "stty tostop; sh -c '$LOCK bash job; flock ../lock true'",
+        job: "exec > >(sleep 0.2; tee out); echo last",
+        out: "last\n",
+        ..PLAIN
+    },
     prompt_after_the_command: Case { line: "sh -c '$LOCK stty icanon; bash job'", ..PROMPT },
     prompt_in_the_background: Case {
         line: "$LOCK bash job &",

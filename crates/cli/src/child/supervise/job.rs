@@ -23,8 +23,8 @@ use super::super::signals::{ask_for_terminal, can_be_resumed, stop_own_job, stop
 use super::super::terminal::Terminal;
 use super::Supervisor;
 
-/// How soon a command tries the terminal again, if its job cannot be suspended to wait for it.
-const TERMINAL_RETRY: Duration = Duration::from_millis(200);
+/// How often to look for processes that wait for the terminal. A user hardly notices this delay.
+const TERMINAL_CHECK: Duration = Duration::from_millis(250);
 
 impl Supervisor<'_> {
     /// Handles a suspension by the terminal, a forwarded TSTP or another process.
@@ -86,8 +86,38 @@ impl Supervisor<'_> {
     /// Suspends this job until a shell, or an enclosing `run`, gives it the terminal.
     fn wait_for_terminal(&mut self) -> io::Result<()> {
         // An orphaned job is not suspended, and therefore gets no CONT.
-        self.continue_at = Some(Deadline::after(Clock::Monotonic, TERMINAL_RETRY));
-        if can_be_resumed() { self.suspend_with_command(ask_for_terminal) } else { Ok(()) }
+        self.retries_terminal = true;
+        if !can_be_resumed() {
+            return Ok(());
+        }
+
+        // TSTP lets another `run` in this job suspend its own command, but an enclosing one
+        // recognises only TTIN as a request.
+        let stop = if self.controls.is_nested { ask_for_terminal } else { stop_own_job };
+        self.suspend_with_command(stop)
+    }
+
+    pub(super) fn schedule_terminal_check(&mut self) {
+        if self.child.terminal.is_some() {
+            self.terminal_check_at = Some(Deadline::after(Clock::Monotonic, TERMINAL_CHECK));
+        }
+    }
+
+    /// Serves the requests for the terminal that no event reports. A command that ignores TTIN, as
+    /// `timeout` does, keeps running while its child is suspended.
+    pub(super) fn check_terminal(&mut self) {
+        self.schedule_terminal_check();
+        if self.retries_terminal {
+            return self.on_continue();
+        }
+
+        if let Some(terminal) = &mut self.child.terminal
+            && terminal.is_ours()
+            && self.tree.waits_for_terminal()
+            && terminal.lend(self.child.pid).is_ok()
+        {
+            self.resume();
+        }
     }
 
     pub(super) fn reclaim_terminal(&mut self) {
@@ -110,7 +140,7 @@ impl Supervisor<'_> {
     /// Resumes the command after a CONT, or kills it if the lease has expired.
     pub(super) fn on_continue(&mut self) {
         self.stop_with_child = false;
-        self.continue_at = None;
+        self.retries_terminal = false;
         if !(self.controls.still_valid)() {
             self.note(StopReason::ResumedTooLate, Notice::ResumedTooLate);
             self.kill();

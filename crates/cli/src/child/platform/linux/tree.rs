@@ -160,6 +160,14 @@ impl Tree for ProcTree {
         Some(members.iter().map(program_of).collect())
     }
 
+    fn waits_for_terminal(&self) -> bool {
+        let members = self.scan(Scope::Group).unwrap_or_default();
+        members
+            .iter()
+            .filter_map(|process| stop_signal(process.pid))
+            .any(|signal| matches!(signal, libc::SIGTTIN | libc::SIGTTOU))
+    }
+
     fn prepare_kill(&mut self, until: Deadline) {
         if let Some(reaper) = self.live_reaper()
             && let Some(members) = walk(reaper.pid, Some(until))
@@ -259,14 +267,29 @@ pub(super) fn read(pid: Pid) -> Option<Process> {
     parse(pid, &stat)
 }
 
+/// Returns the signal that has suspended a process, which the kernel shows as its exit code.
+fn stop_signal(pid: Pid) -> Option<i32> {
+    const FIELDS_BETWEEN_STATE_AND_EXIT_CODE: usize = 48;
+
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let mut fields = fields_after_name(&stat)?;
+    if fields.next()? != "T" {
+        return None;
+    }
+    fields.nth(FIELDS_BETWEEN_STATE_AND_EXIT_CODE)?.parse().ok()
+}
+
+fn fields_after_name(stat: &[u8]) -> Option<impl Iterator<Item = &str>> {
+    let after_name = stat.rsplit(|byte| *byte == b')').next()?;
+    let after_name = str::from_utf8(after_name).ok()?;
+    Some(after_name.split_ascii_whitespace())
+}
+
 /// Parses `pid (name) state ppid pgrp ...`, where the name may contain any byte.
 fn parse(pid: Pid, stat: &[u8]) -> Option<Process> {
     const FIELDS_BETWEEN_GROUP_AND_THREADS: usize = 14;
 
-    let after_name = stat.rsplit(|byte| *byte == b')').next()?;
-    let after_name = str::from_utf8(after_name).ok()?;
-
-    let mut fields = after_name.split_ascii_whitespace();
+    let mut fields = fields_after_name(stat)?;
     let state = fields.next()?;
     let parent = fields.next()?;
     let group = fields.next()?;
