@@ -20,7 +20,7 @@ use super::{
     wait_state::WaitState,
 };
 use crate::{
-    engine::{Context, Gate, SlotHandle, reserve_more},
+    engine::{Context, Gate, SlotHandle, reserve_more, subscriptions},
     guard::Guard,
     lease::{FIRST_RANGE, LARGEST_RANGE, LeaseCell, LocalQueue, Tenure},
     telemetry::Meter,
@@ -46,6 +46,13 @@ pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Resu
         rt::pin!(granted);
         handle.keep_during(granted).await?
     };
+
+    // Only a lease with local waiters comes with spare tokens. It can be passed on without any
+    // request, so nothing else would tell it of another client's waiter before its renewal.
+    let local = &guard.cell().local;
+    if !local.is_used_up() && !local.is_contended() {
+        subscriptions::listen(context, guard.cell());
+    }
 
     handle.gate().update(|queue, _| queue.held_by(guard.cell()));
     Ok(place.hold(guard))

@@ -11,7 +11,7 @@
 //! limited so that other processes do not starve.
 //!
 //! Unused tokens push the sequence ahead of the clock, so a range shrinks to fit the previous
-//! turn's usage. A client that never had to wait learns of other waiters only when it renews, so
+//! turn's usage. Without notifications, a client learns of other waiters only when it renews, so
 //! its turn can last until then.
 
 use std::{sync::atomic::Ordering, time::Duration};

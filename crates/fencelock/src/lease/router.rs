@@ -27,7 +27,11 @@ pub(crate) struct Subscriber {
 }
 
 enum Route {
-    Waiter(Arc<Mailbox>),
+    Waiter {
+        mailbox: Arc<Mailbox>,
+        /// Whether another waiter has queued behind a grant that this one has yet to see.
+        is_contended: bool,
+    },
     Holder(Weak<LeaseCell>),
 }
 
@@ -66,23 +70,30 @@ impl Subscriber {
         token: Token,
         mailbox: &Arc<Mailbox>,
     ) -> RouteGuard {
-        self.routes().insert(token, Route::Waiter(Arc::clone(mailbox)));
+        let route = Route::Waiter { mailbox: Arc::clone(mailbox), is_contended: false };
+        self.routes().insert(token, route);
         RouteGuard { subscriber: Arc::clone(self), token, waits: true }
     }
 
     /// Delivers the wakeups for a lease until the result is dropped.
     pub(crate) fn route_lease(self: &Arc<Self>, cell: &Arc<LeaseCell>) -> RouteGuard {
         let token = cell.info.token;
-        self.routes().insert(token, Route::Holder(Arc::downgrade(cell)));
+        let earlier = self.routes().insert(token, Route::Holder(Arc::downgrade(cell)));
+        // The store reports only the first waiter, so that notification must not be lost.
+        if matches!(earlier, Some(Route::Waiter { is_contended: true, .. })) {
+            cell.local.set_contended();
+        }
+
         RouteGuard { subscriber: Arc::clone(self), token, waits: false }
     }
 }
 
 impl WakeupSink for Subscriber {
     fn wake(&self, wakeup: Wakeup) {
-        let routes = self.routes();
-        match routes.get(&wakeup.token()) {
-            Some(Route::Waiter(mailbox)) => {
+        let mut routes = self.routes();
+        match routes.get_mut(&wakeup.token()) {
+            Some(Route::Waiter { mailbox, is_contended }) => {
+                *is_contended |= matches!(wakeup, Wakeup::Waiting(_));
                 let mailbox = Arc::clone(mailbox);
                 drop(routes);
                 mailbox.deliver(wakeup, self.clock.now());
@@ -113,7 +124,7 @@ impl WakeupSink for Subscriber {
 impl Route {
     fn mailbox(&self) -> Option<Arc<Mailbox>> {
         match self {
-            Self::Waiter(mailbox) => Some(Arc::clone(mailbox)),
+            Self::Waiter { mailbox, .. } => Some(Arc::clone(mailbox)),
             Self::Holder(_) => None,
         }
     }
@@ -142,7 +153,7 @@ impl Drop for RouteGuard {
         let mut routes = self.subscriber.routes();
         // A waiter's route may have been replaced by that of its lease.
         let is_own = match routes.get(&self.token) {
-            Some(Route::Waiter(_)) => self.waits,
+            Some(Route::Waiter { .. }) => self.waits,
             Some(Route::Holder(_)) => !self.waits,
             None => false,
         };

@@ -8,3 +8,4 @@ mod network;
 mod polling;
 mod store_queue;
 mod token_ranges;
+mod turns;
