@@ -18,8 +18,6 @@ pub(crate) struct Failure {
     may_be_transient: bool,
     /// Whether the only problem is that the lock has another holder.
     is_skip: bool,
-    /// Whether this ended a wait in which the store had reported a holder.
-    has_seen_holder: bool,
     /// The signal to end this process with, in place of the code.
     signal: Option<Signal>,
 }
@@ -46,14 +44,7 @@ impl Failure {
 
     /// Creates a failure that has already been reported.
     pub(crate) fn silent(code: u8) -> Self {
-        Self {
-            code,
-            message: None,
-            may_be_transient: false,
-            is_skip: false,
-            has_seen_holder: false,
-            signal: None,
-        }
+        Self { code, message: None, may_be_transient: false, is_skip: false, signal: None }
     }
 
     /// Creates a failure that `main` raises as `signal`, so that an enclosing script ends too.
@@ -116,14 +107,6 @@ impl Failure {
 
     pub(crate) fn with_code(self, exit: Exit) -> Self {
         Self { code: exit.code(), may_be_transient: may_be_transient(exit), ..self }
-    }
-
-    pub(crate) fn after_seeing_holder(self) -> Self {
-        Self { has_seen_holder: true, ..self }
-    }
-
-    pub(crate) fn has_seen_holder(&self) -> bool {
-        self.has_seen_holder
     }
 
     pub(crate) fn code(&self) -> u8 {

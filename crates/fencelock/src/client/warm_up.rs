@@ -6,7 +6,10 @@ use fencelock_core::{LockName, Moment};
 use fencelock_store::{StoreError, StoreErrorKind, StoreResult};
 
 use super::Client;
-use crate::{engine::Context, types::Error};
+use crate::{
+    engine::Context,
+    types::{Contact, Error},
+};
 
 /// Longer than a distant server takes to refuse, and shorter than the default limits for connecting.
 const SLOW_FAILURE: Duration = Duration::from_millis(500);
@@ -16,6 +19,13 @@ const SLOW_QUORUM_FAILURE: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Client {
+    /// Returns `true` once a waiting call has found its lock held, which shows that the store works.
+    #[doc(hidden)] // For the command line.
+    #[must_use]
+    pub fn has_seen_holder(&self) -> bool {
+        self.context().contact.get() == Contact::SawHolder
+    }
+
     /// Returns `false` if [`Client::warm_up`] does nothing for this store.
     #[doc(hidden)] // Released command lines call this.
     #[must_use]

@@ -16,8 +16,7 @@ use fencelock_core::{
     RenewalSchedule, Renewed, Retain, RetryStrategy, StoreOffset, StoreTime, Ttl, min_validity,
 };
 use fencelock_store::{
-    Capabilities, Clock, Failovers, Reply, RoundTrip, Store, StoreError, StoreErrorKind,
-    StoreResult,
+    Capabilities, Clock, Failovers, Reply, RoundTrip, Store, StoreError, StoreResult,
     rt::{self, IgnorePoison},
 };
 
@@ -36,8 +35,8 @@ use crate::{
     lease::LeaseCell,
     telemetry::Meter,
     types::{
-        Contact, Error, ErrorKind, MAX_STRETCH, RequestTimeouts, StoreHistory, TimeoutSettings,
-        Wait, metadata, process,
+        BestContact, Contact, Error, ErrorKind, MAX_STRETCH, RequestTimeouts, StoreHistory,
+        TimeoutSettings, Wait, metadata, process,
     },
 };
 
@@ -112,8 +111,7 @@ pub(crate) struct Context {
     step_seen: AtomicU64,
     stepped: AtomicU64,
     capabilities: Capabilities,
-    reached: AtomicBool,
-    answered: AtomicBool,
+    pub(crate) contact: BestContact,
     /// Whether a warm-up has connected the client, and no request has ended since.
     is_just_warmed_up: AtomicBool,
     /// When a request last failed as [pending](StoreError::pending), in nanoseconds.
@@ -165,8 +163,7 @@ impl Context {
             offset: Mutex::new(StoreOffset::new()),
             step_seen: AtomicU64::new(0),
             stepped: AtomicU64::new(0),
-            answered: AtomicBool::new(false),
-            reached: AtomicBool::new(false),
+            contact: BestContact::default(),
             is_just_warmed_up: AtomicBool::new(false),
             last_pending: AtomicU64::new(0),
             closed: AtomicBool::new(false),
@@ -196,7 +193,7 @@ impl Context {
         let took = received.saturating_since(sent).min(self.settings.request_timeout * MAX_STRETCH);
         match &result {
             Ok(reply) => {
-                self.note_reached();
+                self.contact.raise(Contact::Served);
                 self.round_trip.measured(sent, took);
                 // Clocks of several servers differ without any of them having stepped.
                 if self.capabilities.one_clock
@@ -219,13 +216,7 @@ impl Context {
             self.round_trip.timed_out(took);
         }
 
-        let is_rejected =
-            matches!(error.kind(), StoreErrorKind::Full | StoreErrorKind::NotAcknowledged);
-        if error.kind() == StoreErrorKind::Denied || error.is_partial() {
-            self.note_reached();
-        } else if error.is_reachable() || is_rejected {
-            self.answered.store(true, Ordering::Relaxed);
-        }
+        self.contact.raise(Contact::of_failure(error));
     }
 
     /// Returns when a first DNS lookup or credentials fetch was last seen running.
@@ -254,13 +245,6 @@ impl Context {
             return None;
         }
         Some(self.renew(request, by).await)
-    }
-
-    fn note_reached(&self) {
-        // Read first, because a write would evict the cache line on other cores.
-        if !self.was_reached() {
-            self.reached.store(true, Ordering::Relaxed);
-        }
     }
 
     fn learn_offset(&self, at: StoreTime, sent: Moment, received: Moment) {
@@ -341,22 +325,12 @@ impl Context {
             acknowledgement: self.capabilities.acknowledgement,
         };
         let store = StoreHistory {
-            contact: self.contact(),
+            contact: self.contact.get(),
             last_pending: self.last_pending(),
             round_trip: &self.round_trip,
             shortest_grant: self.grant_time.shortest(),
         };
         RequestTimeouts::new(now, settings, store)
-    }
-
-    fn contact(&self) -> Contact {
-        if self.was_reached() {
-            Contact::Reached
-        } else if self.answered.load(Ordering::Relaxed) {
-            Contact::Answered
-        } else {
-            Contact::None
-        }
     }
 
     pub(crate) fn schedule(&self) -> RenewalSchedule {
@@ -365,7 +339,7 @@ impl Context {
 
     /// Returns `true` if the client has ever reached a server that can grant locks, or soon will.
     pub(crate) fn was_reached(&self) -> bool {
-        self.reached.load(Ordering::Relaxed)
+        self.contact.get() >= Contact::Reached
     }
 
     /// Records that a warm-up has connected. That does not show how long a grant takes.

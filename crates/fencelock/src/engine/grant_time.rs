@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 use fencelock_core::{Moment, Names, ReleaseRequest};
 use fencelock_store::{RoundTrip, rt};
 
-use super::context::Context;
+use super::{context::Context, window};
 use crate::types::sync::try_spawn;
 
 /// The durations of a client's recent grants.
@@ -34,7 +34,15 @@ impl GrantTime {
 ///
 /// A frozen store must not lengthen waits, so the sample counts only once the store has answered a
 /// write to the same names. That write releases an unused token, which changes no lease.
-pub(crate) fn record_cut_off(context: &Arc<Context>, names: &Names, took: Duration) {
+///
+/// If the store has itself undone the attempt, as a quorum does, no clean-up follows. The probe then
+/// counts for the window, which could otherwise neither grow nor shrink while its calls are cut off.
+pub(crate) fn record_cut_off(
+    context: &Arc<Context>,
+    names: &Names,
+    took: Duration,
+    is_undone: bool,
+) {
     let Ok(confirming) = Arc::clone(&context.grant_time.confirming).try_lock_owned() else {
         return;
     };
@@ -52,6 +60,9 @@ pub(crate) fn record_cut_off(context: &Arc<Context>, names: &Names, took: Durati
             // The sample ends now, so that it is in one round with all other replies after a stall.
             let end = response.received;
             context.grant_time.record(end.saturating_sub(sample), end);
+        }
+        if is_undone {
+            window::record_probe(&context, &release.names, &response);
         }
         drop(confirming);
     });

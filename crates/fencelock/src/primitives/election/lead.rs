@@ -30,7 +30,7 @@ use crate::{
     engine::Context,
     guard::{Guard, scope},
     primitives::Mutex,
-    types::{Error, RetryAdvice},
+    types::{Contact, Error, RetryAdvice},
 };
 
 pub(super) async fn lead<F, Fut, T>(
@@ -188,8 +188,8 @@ impl Campaigns {
 /// Returns `true` if the store probably has the wrong address: it has never replied, or it refuses a
 /// client that it has never served.
 fn is_misconfigured(context: &Context, error: &Error) -> bool {
-    let was_served = context.timeouts().knows_round_trip();
-    !context.was_reached() || (error.is_refusal() && !was_served)
+    let contact = context.contact.get();
+    contact < Contact::Reached || (error.is_refusal() && contact < Contact::Served)
 }
 
 /// Returns `true` if another campaign may succeed.

@@ -173,7 +173,8 @@ impl Election {
     /// errors](crate::error::RetryAdvice::Later) and server errors that Fencelock does not know,
     /// such as a provider's quota, are retried with a backoff of up to ten seconds. An expired
     /// [wait limit](Election::wait) is still an error, and so is a store that has never served this
-    /// client and refuses it for the connect timeout, as a replica does. Returns `Lost` if
+    /// client and refuses it for the connect timeout, as a replica does. If that store has seemed
+    /// busy, as during a restart, it gets at least 30 seconds. Returns `Lost` if
     /// leadership is lost just as `work` returns `Break`, or the release finds another holder.
     ///
     /// # Cancel safety

@@ -20,6 +20,8 @@ use crate::support::{
 };
 
 const CONNECT_TIMEOUT: Duration = secs(2);
+/// How long a store that has seemed busy may refuse.
+const RECOVERY: Duration = secs(30);
 
 fn set_fault(nodes: &[Node], fault: Option<&Fault>) {
     for node in nodes {
@@ -110,10 +112,25 @@ async fn after_busy_store(builder: ClientBuilder) -> Client {
     client
 }
 
-/// Checks that a wait without a limit ends, and that `words` explain why.
+/// Checks that a wait without a limit ends only after [`RECOVERY`], and that `words` explain why.
 async fn assert_refused(client: &Client, words: &str) {
-    let error = within(client.mutex("job").lock()).await.unwrap_err();
+    assert!(time_to_refusal(client, words).await >= RECOVERY);
+}
+
+async fn assert_refused_promptly(client: &Client, words: &str) {
+    assert!(time_to_refusal(client, words).await < RECOVERY);
+}
+
+async fn time_to_refusal(client: &Client, words: &str) -> Duration {
+    let start = Instant::now();
+    let error = timeout(RECOVERY * 2, client.mutex("job").lock()).await.unwrap().unwrap_err();
     assert!(error.is_unavailable() && error.to_string().contains(words), "{error}");
+    start.elapsed()
+}
+
+/// A cluster that is slow to answer would seem busy.
+fn patient_client(url: &str) -> Client {
+    new_client(url).request_timeout(LONG_TIMEOUT).build().unwrap()
 }
 
 /// Checks that a wait outlasts the connect timeout, and gets its lock after `recover`.
@@ -156,7 +173,7 @@ async fn wait_ends_if_the_primary_of_sentinels_refuses_writes_after_a_denial() {
     let primary = &service.servers()[0];
     let client = new_client(&service.url()).build().unwrap();
     primary.cli(&["ACL", "SETUSER", "default", "resetkeys"]);
-    // A denial counts as reaching the primary, as a busy reply does.
+    // A denial counts as reaching the primary, but is no sign of a restart.
     until_async("the client is denied", async || {
         client.mutex("job").try_lock().await.unwrap_err().kind() == fencelock::ErrorKind::Denied
     })
@@ -165,7 +182,7 @@ async fn wait_ends_if_the_primary_of_sentinels_refuses_writes_after_a_denial() {
     primary.cli(&["ACL", "SETUSER", "default", "allkeys"]);
     require_replicas(service.servers(), "1");
 
-    assert_refused(&client, "too few replicas").await;
+    assert_refused_promptly(&client, "too few replicas").await;
 }
 
 /// Every failure of a cluster is partial once a node has supplied the slot map.
@@ -174,7 +191,40 @@ async fn wait_ends_if_a_cluster_has_always_refused_writes() {
     let cluster = RedisCluster::builder().replicas(0).start();
     require_replicas(cluster.servers(), "1");
 
-    assert_refused(&new_client(&cluster.url()).build().unwrap(), "too few replicas").await;
+    assert_refused_promptly(&patient_client(&cluster.url()), "too few replicas").await;
+}
+
+/// Takes `servers` through the states of a restart: busy, without their replicas, and healthy.
+async fn assert_outlasts_a_restart(client: Client, servers: &[RedisServer]) {
+    until_async("the store seems busy", async || {
+        client.mutex("job").try_lock().await.unwrap_err().to_string().contains("restarted")
+    })
+    .await;
+    require_replicas(servers, "1");
+    for server in servers {
+        server.clock().advance(secs(86_400));
+        server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    }
+
+    let election = client.election("leader");
+    let lead = election.lead("first", |_| async { std::ops::ControlFlow::Break(()) });
+    let lock = assert_outlasts(client.mutex("job"), || require_replicas(servers, "0"));
+    let (led, ()) = tokio::join!(lead, lock);
+    led.unwrap();
+}
+
+#[tokio::test]
+async fn new_client_outlasts_a_restart_of_redis() {
+    let servers = [RedisServer::builder().clock().start()];
+    let builder = new_client(&servers[0].url()).restart_guard(RestartGuard::Uptime(secs(600)));
+    assert_outlasts_a_restart(builder.build().unwrap(), &servers).await;
+}
+
+#[tokio::test]
+async fn new_client_outlasts_a_restart_of_a_quorum() {
+    let servers = [(); 3].map(|()| RedisServer::builder().clock().start());
+    let builder = quorum_builder(&servers).connect_timeout(CONNECT_TIMEOUT);
+    assert_outlasts_a_restart(builder.build().unwrap(), &servers).await;
 }
 
 #[tokio::test]
@@ -217,11 +267,11 @@ async fn error_names_the_refusal_that_follows_a_full_server_needs_postgres() {
     let server = Postgres::start();
     let url = crowded_role(&server);
     server.sql("ALTER ROLE app SET default_transaction_read_only = on");
-    let client = after_busy_store(new_client(&url).connect_timeout(CONNECT_TIMEOUT * 3)).await;
+    let client = after_busy_store(new_client(&url)).await;
 
-    // The last spell begins after the connect timeout, so its first refusal ends the wait.
+    // The last spell begins after the time for a recovery, so its first refusal ends the wait.
     let spells = async {
-        for (limit, length) in [(-1, secs(3)), (0, secs(6))] {
+        for (limit, length) in [(-1, secs(20)), (0, secs(14))] {
             server.sql(&format!("ALTER ROLE app CONNECTION LIMIT {limit}"));
             sleep(length).await;
         }
@@ -312,7 +362,7 @@ async fn wait_ends_on_a_quorum_of_replicas_that_has_seemed_busy() {
         demote(server, &absent);
     }
 
-    let error = within(client.mutex("job").lock()).await.unwrap_err();
+    let error = timeout(RECOVERY * 2, client.mutex("job").lock()).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("replica"), "{error}");
 }
 
@@ -320,7 +370,7 @@ async fn wait_ends_on_a_quorum_of_replicas_that_has_seemed_busy() {
 async fn new_candidate_gives_up_if_a_cluster_has_always_refused_writes() {
     let cluster = RedisCluster::builder().replicas(0).start();
     require_replicas(cluster.servers(), "1");
-    let election = new_client(&cluster.url()).build().unwrap().election("job");
+    let election = patient_client(&cluster.url()).election("job");
 
     let lead = election.lead("first", |_| async { std::ops::ControlFlow::Break(()) });
 

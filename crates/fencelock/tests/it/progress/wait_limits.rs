@@ -137,6 +137,18 @@ async fn gives_up_once_frozen(client: Client, freeze: impl FnOnce()) {
     assert!(overrun < LONG_TIMEOUT / 4, "{overrun:?} on {client:?}");
 }
 
+/// A busy machine has the same effect on the tests below.
+#[tokio::test]
+async fn blocked_caller_does_not_wait_for_a_long_request_timeout() {
+    for store in [TestStore::redis("native"), TestStore::quorum().await] {
+        let freeze = || {
+            store.redis_servers().iter().for_each(RedisServer::freeze);
+            tokio::spawn(async { std::thread::sleep(millis(500)) });
+        };
+        gives_up_once_frozen(store.client_with_timeout(LONG_TIMEOUT), freeze).await;
+    }
+}
+
 fn patient(url: String) -> Client {
     Client::builder(url).request_timeout(LONG_TIMEOUT).build().unwrap()
 }
