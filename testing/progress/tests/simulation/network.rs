@@ -13,7 +13,7 @@ use tokio::{sync::Notify, task::yield_now, time::advance};
 
 use crate::{
     scenario::{Link, Scenario, Service, StoreKind, ms},
-    server::Server,
+    server::{Commit, Server},
 };
 
 /// An event may return an action, which runs once the network is unlocked.
@@ -29,6 +29,7 @@ pub(crate) struct Network {
 
 pub(crate) struct State {
     pub(crate) link: Link,
+    pub(crate) commit: Commit,
     pub(crate) servers: Vec<Server>,
     pub(crate) is_refusing: bool,
     pub(crate) loses_replies: bool,
@@ -62,22 +63,29 @@ pub(crate) fn store_now(now: Moment) -> StoreNow {
 impl Network {
     /// Starts a network on the current runtime. It has no latency yet if clients could not connect.
     pub(crate) fn start(scenario: &Scenario) -> Arc<Self> {
-        let servers = if scenario.store == StoreKind::Quorum { 3 } else { 1 };
         let (round_trip, service) = (Duration::ZERO, Service::OneByOne(Duration::ZERO));
         let instant = Link { round_trip, service, ..scenario.link };
+        let link = if scenario.is_beyond_first_timeout() { instant } else { scenario.link };
+        Self::with_link(scenario.store, link, scenario.seed)
+    }
+
+    /// Starts the servers of `store` on the current runtime.
+    pub(crate) fn with_link(store: StoreKind, link: Link, seed: u64) -> Arc<Self> {
+        let servers = if store == StoreKind::Quorum { 3 } else { 1 };
         let state = State {
-            link: if scenario.is_beyond_first_timeout() { instant } else { scenario.link },
-            servers: (0..servers).map(|_| Server::new(scenario.store)).collect(),
+            link,
+            commit: Commit::Instant,
+            servers: (0..servers).map(|_| Server::new(store)).collect(),
             is_refusing: false,
             loses_replies: false,
             is_over: false,
             requests: 0,
-            random: StdRng::seed_from_u64(!scenario.seed),
+            random: StdRng::seed_from_u64(!seed),
             events: BTreeMap::new(),
             scheduled: 0,
             delivered: BTreeMap::new(),
         };
-        let clock = Clock::Tokio(rt::danger_simulate(scenario.seed));
+        let clock = Clock::Tokio(rt::danger_simulate(seed));
         let (start, state) = (clock.now(), Mutex::new(state));
         let network = Arc::new(Self { clock, start, state, changed: Notify::new() });
         tokio::spawn(Arc::clone(&network).deliver());
@@ -153,6 +161,23 @@ impl State {
         *last = now.saturating_add(round_trip.mul_f64(share * factor)).max(*last);
         let due = *last;
         self.schedule(due, event);
+    }
+
+    /// Sends a reply once the server has committed. Other replies can overtake it meanwhile.
+    pub(crate) fn reply(&mut self, connection: Connection, now: Moment, deliver: Action) {
+        let route = (connection, Direction::ToClient);
+        let vary = |span: Duration| {
+            span.mul_f64(1.0 + self.link.jitter * self.random.random_range(-1.0..1.0))
+        };
+        let committed = self.servers[connection.server].commit(self.commit, now, vary);
+
+        if committed == now {
+            return self.transmit(route, now, |_, _| Some(deliver));
+        }
+        self.schedule(committed, move |state, now| {
+            state.transmit(route, now, |_, _| Some(deliver));
+            None
+        });
     }
 
     /// Ends every subscription, as a broken connection does.

@@ -8,7 +8,9 @@ use std::{
     },
 };
 
+use fencelock::Client;
 use fencelock_core::{ListenerId, Moment, StoreNow};
+use fencelock_quorum::QuorumStore;
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Hints, Modes, Outcome, Reply, Store, StoreError,
     StoreErrorKind, StoreResult, Subscription, WakeupSink, rt,
@@ -29,6 +31,20 @@ pub(crate) struct Remote {
     connection: Connection,
     kind: StoreKind,
     is_closed: AtomicBool,
+}
+
+/// Returns the client with this number, which has yet to connect.
+pub(crate) fn client(network: &Arc<Network>, client: usize, kind: StoreKind) -> Client {
+    let remote = |server| {
+        let remote = Remote::new(network, Connection { client, server }, kind);
+        Arc::new(remote) as Arc<dyn Store>
+    };
+    Client::with_store(match kind {
+        StoreKind::Quorum => {
+            Arc::new(QuorumStore::builder((0..3).map(remote)).build().expect("a quorum"))
+        }
+        _ => remote(0),
+    })
 }
 
 impl Remote {
@@ -55,9 +71,8 @@ impl Remote {
                 }
                 notify(state, connection.server, now);
                 let is_lost = state.loses_replies && state.random.random_bool(0.5);
-                state.transmit((connection, Direction::ToClient), now, move |_, _| {
-                    Some(Box::new(move || _ = sender.send((!is_lost).then(|| answer.once(true)))))
-                });
+                let deliver = move || _ = sender.send((!is_lost).then(|| answer.once(true)));
+                state.reply(connection, now, Box::new(deliver));
                 None
             });
             None

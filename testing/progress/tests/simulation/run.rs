@@ -11,11 +11,9 @@ use std::{
 };
 
 use fencelock::{
-    Client, LockName,
+    LockName,
     registry::{Registry, RegistrySettings},
 };
-use fencelock_quorum::QuorumStore;
-use fencelock_store::Store;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::{
     task::{LocalSet, spawn_local},
@@ -26,9 +24,9 @@ use crate::{
     call::{self, Access, Process, Request, Task},
     checks::Check,
     history::{History, Outcome},
-    network::{Connection, Network, store_now},
-    remote::Remote,
-    scenario::{Arrivals, Disturbance, Lock, Names, Patience, Scenario, StoreKind, ms},
+    network::{Network, store_now},
+    remote,
+    scenario::{Arrivals, Disturbance, Lock, Names, Patience, Scenario, ms},
 };
 
 /// Ends a run whose clients send without end.
@@ -79,16 +77,7 @@ impl Run {
         let mut processes = Vec::new();
         let has_own_client = scenario.neighbours.is_some_and(|it| it.has_own_client);
         for client in 0..scenario.clients + usize::from(has_own_client) {
-            let remote = |server| {
-                let remote = Remote::new(&network, Connection { client, server }, scenario.store);
-                Arc::new(remote) as Arc<dyn Store>
-            };
-            let client = Client::with_store(match scenario.store {
-                StoreKind::Quorum => {
-                    Arc::new(QuorumStore::builder((0..3).map(remote)).build().expect("a quorum"))
-                }
-                _ => remote(0),
-            });
+            let client = remote::client(&network, client, scenario.store);
             // A client gives up on a store that it has never reached.
             client.connect_now().await.expect("a healthy store");
             let settings = RegistrySettings::default().expire_after(scenario.ttl);

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
     time::Duration,
 };
@@ -17,6 +18,16 @@ use crate::scenario::{Service, StoreKind};
 /// A subscription's client and receiver.
 pub(crate) type Subscriber = (usize, Arc<dyn WakeupSink>);
 
+/// How long a grant takes to become durable, which delays its reply.
+#[derive(Clone, Copy)]
+pub(crate) enum Commit {
+    Instant,
+    /// Only grants wait, each for its own acknowledgement.
+    Each(Duration),
+    /// One transaction runs at a time, and the next has all requests that arrived meanwhile.
+    Batched(Duration),
+}
+
 pub(crate) struct Server {
     kind: StoreKind,
     pub(crate) table: LockTable,
@@ -27,6 +38,10 @@ pub(crate) struct Server {
     pub(crate) longest_backlog: Duration,
     /// When the last batch starts, after which no request can join it.
     batch_start: Moment,
+    /// Whether the request that has just been executed was granted.
+    has_granted: bool,
+    /// The last batched commit.
+    committing: Range<Moment>,
     /// The waiters that a release notifies, on a store with hints.
     hinted: BTreeMap<LockName, Vec<(ListenerId, Token)>>,
     hints: Vec<(ListenerId, Wakeup)>,
@@ -46,6 +61,8 @@ impl Server {
             stalled_until: Moment::START,
             longest_backlog: Duration::ZERO,
             batch_start: Moment::START,
+            has_granted: false,
+            committing: Moment::START..Moment::START,
             hinted: BTreeMap::new(),
             hints: Vec::new(),
             names: BTreeSet::new(),
@@ -67,6 +84,27 @@ impl Server {
         self.busy_until
     }
 
+    /// Returns when the request that has just been executed can be answered.
+    pub(crate) fn commit(
+        &mut self,
+        commit: Commit,
+        now: Moment,
+        vary: impl FnOnce(Duration) -> Duration,
+    ) -> Moment {
+        let has_granted = std::mem::take(&mut self.has_granted);
+        match commit {
+            Commit::Each(span) if has_granted => now.saturating_add(vary(span)),
+            Commit::Each(_) | Commit::Instant => now,
+            Commit::Batched(span) => {
+                if has_granted && now > self.committing.start {
+                    let start = self.committing.end.max(now);
+                    self.committing = start..start.saturating_add(vary(span));
+                }
+                self.committing.end.max(now)
+            }
+        }
+    }
+
     pub(crate) fn stall(&mut self, until: Moment) {
         (self.busy_until, self.stalled_until) = (self.busy_until.max(until), until);
     }
@@ -74,7 +112,9 @@ impl Server {
     pub(crate) fn acquire(&mut self, mut request: AcquireRequest, now: StoreNow) -> Acquired {
         self.names.extend(request.names.iter().cloned());
         if !matches!(self.kind, StoreKind::Hints | StoreKind::Polled) {
-            return self.table.acquire(&request, now);
+            let answer = self.table.acquire(&request, now);
+            self.has_granted = matches!(answer, Acquired::Granted(_));
+            return answer;
         }
         let listener = request.place.take().and(request.listener.take());
         let waiters = self.hinted.entry(request.names.first().clone()).or_default();
