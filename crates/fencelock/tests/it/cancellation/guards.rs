@@ -42,7 +42,8 @@ fn dropped_guard_is_released_from_any_context() {
             "unwinding" => {
                 let unwound = std::panic::catch_unwind(AssertUnwindSafe(move || {
                     let _guard = guard;
-                    panic!("deliberate panic");
+                    // This skips the panic hook, whose backtrace can take seconds to print.
+                    std::panic::resume_unwind(Box::new("deliberate panic"));
                 }));
                 assert!(unwound.is_err());
             }
