@@ -34,7 +34,8 @@ impl Contact {
             matches!(error.kind(), StoreErrorKind::Full | StoreErrorKind::NotAcknowledged);
 
         // A cluster marks every failure as partial, including a refusal.
-        if is_denied || (error.is_partial() && error.is_refusal()) {
+        let is_turned_away = error.is_refusal() || is_rejected;
+        if is_denied || (error.is_partial() && is_turned_away) {
             Self::Reached
         } else if error.is_partial() {
             Self::Busy

@@ -64,7 +64,7 @@ fn overloaded_store_keeps_granting_where_the_naive_client_collapses() {
 
         // The capacity allows for 2,500 grants and their releases.
         let tally = cell.run(Caller::Real { wait: Some(ms(1_000)) }, 0);
-        assert!(tally.granted >= 500, "{tally:?} in {cell:?}");
+        assert!(tally.granted >= 960, "{tally:?} in {cell:?}");
     }
 }
 

@@ -118,7 +118,7 @@ async fn assert_refused(client: &Client, words: &str) {
 }
 
 async fn assert_refused_promptly(client: &Client, words: &str) {
-    assert!(time_to_refusal(client, words).await < RECOVERY);
+    assert!(time_to_refusal(client, words).await < RECOVERY / 2);
 }
 
 async fn time_to_refusal(client: &Client, words: &str) -> Duration {
@@ -218,6 +218,20 @@ async fn new_client_outlasts_a_restart_of_redis() {
     let servers = [RedisServer::builder().clock().start()];
     let builder = new_client(&servers[0].url()).restart_guard(RestartGuard::Uptime(secs(600)));
     assert_outlasts_a_restart(builder.build().unwrap(), &servers).await;
+}
+
+#[tokio::test]
+async fn new_client_waits_for_the_replica_of_a_restarted_primary() {
+    let (server, replica) = (RedisServer::builder().clock().start(), RedisServer::start());
+    let url = format!("{}?replicas=1", server.url());
+    let guard = RestartGuard::Uptime(secs(600));
+    let builder = new_client(&url).restart_guard(guard).request_timeout(LONG_TIMEOUT);
+    let client = after_busy_store(builder).await;
+    server.clock().advance(secs(1_200));
+    server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+
+    let attach = || drop(replica.cli(&["REPLICAOF", "127.0.0.1", &server.port().to_string()]));
+    assert_outlasts(client.mutex("job"), attach).await;
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use tokio::{sync::Notify, time::sleep};
 use crate::support::{TestStore, memory_clients, millis, poll_once, secs};
 
 /// Longer than a turn, and shorter than the time after which a local waiter asks the store.
-const HOLD: Duration = Duration::from_millis(100);
+const HOLD: Duration = Duration::from_millis(300);
 
 /// No renewal reports the other waiter during a test.
 fn job(client: &Client) -> Mutex {
@@ -36,7 +36,7 @@ async fn tasks_that_start_together_give_way(store: &TestStore) {
     let overtake = async {
         first.release().await;
         has_begun.notified().await;
-        job(&other).lock().await.unwrap().release().await;
+        drop(job(&other).lock().await.unwrap());
     };
     tokio::select! {
         biased;
