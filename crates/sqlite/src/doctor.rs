@@ -15,9 +15,11 @@ use fencelock_store::{
 };
 use rustix::{fs::Access, io::Errno};
 
-use crate::file::{
-    ownership,
-    path::{self, Present},
+use crate::{
+    file::{
+        ownership,
+        path::{self, Present},
+    },
     read_only,
 };
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use fencelock_store::{Outcome, StoreError, StoreErrorKind};
 use rusqlite::ffi;
 
-use crate::file::read_only;
+use crate::read_only;
 
 /// The message for a file that this user may not open or write.
 pub(crate) const PERMISSION_DENIED: &str = "permission denied: this user must be able to write the \

@@ -23,6 +23,7 @@ mod operations;
 mod options;
 mod platform;
 pub mod process;
+mod read_only;
 mod store;
 mod tables;
 mod wakeups;

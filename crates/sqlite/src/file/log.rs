@@ -13,9 +13,9 @@ use crate::{
     file::{
         hard_links,
         path::{self, FileId},
-        read_only,
     },
     platform::platform,
+    read_only,
 };
 
 /// The paths of a database and its log, with symbolic links resolved as SQLite resolves them.

@@ -6,5 +6,4 @@ pub(crate) mod log;
 pub(crate) mod log_guard;
 pub(crate) mod ownership;
 pub(crate) mod path;
-pub(crate) mod read_only;
 pub(crate) mod schema;

@@ -10,7 +10,7 @@ use std::{
 
 use fencelock_store::{Outcome, StoreError, StoreErrorKind};
 
-use crate::{file::read_only, platform::platform};
+use crate::{platform::platform, read_only};
 
 /// Validates a path's syntax and makes it absolute.
 ///

@@ -90,6 +90,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "process",
             "boot_identity",
             "options",
+            "read_only",
             "failure",
             "file",
             "wakeups",

@@ -4,8 +4,6 @@ use std::path::Path;
 
 use rustix::{fs::StatVfsMountFlags, io::Errno};
 
-use crate::file::path;
-
 pub(crate) const CAUSE: &str = "the file system is read-only";
 
 pub(crate) const REMEDY: &str = "mount the file's whole folder read-write (under systemd, list it \
@@ -15,7 +13,11 @@ pub(crate) const REMEDY: &str = "mount the file's whole folder read-write (under
 pub(crate) fn affects(file: &Path) -> bool {
     // SQLite keeps its log beside the target of a symbolic link.
     let file = file.canonicalize().unwrap_or_else(|_| file.to_owned());
-    ["", "-wal", "-shm"].into_iter().any(|suffix| is_read_only(&path::beside(&file, suffix)))
+    ["", "-wal", "-shm"].into_iter().any(|suffix| {
+        let mut path = file.as_os_str().to_owned();
+        path.push(suffix);
+        is_read_only(Path::new(&path))
+    })
 }
 
 /// Returns whether `path`, or its nearest ancestor if it is missing, is on a read-only mount.
