@@ -5,7 +5,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use fencelock::{Client, Error};
@@ -15,6 +15,8 @@ use crate::support::{LONG_TIMEOUT, TestStore};
 
 const PERMITS: u32 = 20;
 const OWNERS: u64 = 100;
+/// The shortest interval at which a queued waiter renews its entry.
+const HEARTBEAT: Duration = Duration::from_millis(8_750);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Work {
@@ -61,6 +63,7 @@ async fn burst(store: &TestStore, work: Work, tasks: u64, requests_per_task: u64
         _ => Some(bystander.lock().await.unwrap()),
     };
     let (before, inside) = (store.requests(), Arc::default());
+    let start = Instant::now();
     let all: JoinSet<_> = (0..tasks)
         .zip(clients.iter().cycle())
         .map(|(index, client)| task(client.clone(), work, index, Arc::clone(&inside)))
@@ -68,10 +71,17 @@ async fn burst(store: &TestStore, work: Work, tasks: u64, requests_per_task: u64
     let results =
         tokio::time::timeout(2 * LONG_TIMEOUT, all.join_all()).await.expect("the burst ends");
     results.into_iter().collect::<Result<(), _>>().unwrap();
+
+    // Only with `strict_fifo` do most tasks wait at the store. Their heartbeats follow from the
+    // duration of the burst, so there are none unless the machine is slow.
+    let rounds = u64::try_from(start.elapsed().as_millis() / HEARTBEAT.as_millis()).unwrap();
+    let mean_queue = if work == Work::StrictFifo { tasks / 2 } else { 0 };
+    let heartbeats = rounds * mean_queue;
+
     let requests = store.requests() - before;
     assert!(
-        requests <= tasks * requests_per_task,
-        "{work:?}: {requests} requests for {tasks} tasks"
+        requests <= tasks * requests_per_task + heartbeats,
+        "{work:?}: {requests} requests for {tasks} tasks, with {heartbeats} allowed for heartbeats"
     );
     if let Some(bystander) = bystander {
         assert!(bystander.is_valid(), "{work:?}: {bystander:?}");
