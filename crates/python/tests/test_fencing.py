@@ -139,6 +139,19 @@ def test_paused_holder_is_refused_after_a_newer_one() -> None:
     assert balance() == 70
 
 
+@pytest.mark.parametrize(
+    "first",
+    ["pass", 'db.execute("BEGIN"); begin(held.fencing_token); db.rollback()'],
+    ids=["omitted", "rolled back"],
+)
+def test_write_without_a_first_operation_is_refused(server: Redis, first: str) -> None:
+    withdrawal = Withdrawal(replace_once(RECIPE, "begin(held.fencing_token)", first))
+    withdrawal.run(server)
+
+    assert withdrawal.is_refused
+    assert balance() == 100
+
+
 @pytest.mark.parametrize("url", STORES, indirect=True)
 def test_adopter_makes_a_first_operation_of_its_own(
     locks: Client, other: Client, name: str
