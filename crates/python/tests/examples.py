@@ -26,6 +26,30 @@ EXAMPLES = [
     for example in re.findall(r"^```python\n(.*?)^```", (ROOT / page).read_text(), re.M | re.S)
 ]
 
+SQLALCHEMY_MODELS = """
+from sqlalchemy import BigInteger
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
+
+class Base(DeclarativeBase): ...
+
+class Account(Base):
+    __tablename__ = "shop_account"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    balance: Mapped[int]
+    fence: Mapped[int] = mapped_column(BigInteger, default=0)
+"""
+
+DJANGO_MODELS = """
+from django.db import models
+
+class Account(models.Model):
+    balance = models.IntegerField()
+    fence = models.BigIntegerField(default=0)
+
+    class Meta:
+        app_label = "shop"
+"""
+
 
 def save(example: str, server: Redis, folder: Path) -> str:
     path = folder / "example.py"

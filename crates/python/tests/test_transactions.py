@@ -12,7 +12,15 @@ import psycopg
 import pytest
 
 import fencelock
-from examples import STALL, example_with, replace_once, save, serving
+from examples import (
+    DJANGO_MODELS,
+    SQLALCHEMY_MODELS,
+    STALL,
+    example_with,
+    replace_once,
+    save,
+    serving,
+)
 from servers import Redis, redis_server, split_brain
 from support import LIMIT, LONG_TTL, eventually
 
@@ -26,27 +34,6 @@ CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
     AS 'BEGIN PERFORM pg_sleep(0.02); RETURN NULL; END';
 CREATE CONSTRAINT TRIGGER slow_commit AFTER UPDATE ON shop_account
     DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pause();
-"""
-
-SQLALCHEMY_MODELS = """
-from sqlalchemy import BigInteger
-from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
-
-class Base(DeclarativeBase): ...
-
-class Account(Base):
-    __tablename__ = "shop_account"
-    id: Mapped[int] = mapped_column(primary_key=True)
-    balance: Mapped[int]
-    fence: Mapped[int] = mapped_column(BigInteger, default=0)
-"""
-
-DJANGO_MODELS = """
-from django.db import models
-
-class Account(models.Model):
-    balance = models.IntegerField()
-    fence = models.BigIntegerField(default=0)
 """
 
 DJANGO_PROJECT = """
@@ -98,6 +85,12 @@ def insert_line(source: str, before: str, line: str) -> str:
     return source
 
 
+def view_with(text: str) -> str:
+    """Returns a fenced recipe without its job, which `test_fenced_orm` runs."""
+    view, _ = example_with(text).split("def bill")
+    return view
+
+
 def stall_after_check(source: str) -> str:
     return replace_once(source, "held.check()", "held.check(); stall()")
 
@@ -135,13 +128,13 @@ class Project:
         if self.framework == "fastapi":
             source = example_with("FastAPI()") + example_with("create_engine")
             if is_fenced:
-                source = source.partition("@app.post")[0] + example_with("with_for_update")
+                source = source.partition("@app.post")[0] + view_with("populate_existing")
             address = "///postgres?user={user}&host={host}".format(**self.database)
             source = replace_once(source, "//localhost/shop", address)
         else:
             views = example_with("from django.db")
             if is_fenced:
-                views = views.partition("@transaction")[0] + example_with("select_for_update")
+                views = views.partition("@transaction")[0] + view_with("fence__lt")
             source = DJANGO_PROJECT.format(views=views, **self.database)
 
         # With this TTL, no renewal tells a holder that the store has forgotten its lock.
@@ -232,8 +225,8 @@ def test_holder_paused_before_its_first_operation_is_refused(
     source = project.source(is_fenced=True)
     if project.framework == "fastapi":
         # Another dependency could leave the row in the session's identity map like this.
-        source = insert_line(source, "_for_update", "cached = db.get_one(Account, account)")
-    source = insert_line(source, "_for_update", "stall()")
+        source = insert_line(source, "if not ", "cached = db.get_one(Account, account)")
+    source = insert_line(source, "if not ", "stall()")
     paused_app = project.serve(source, store)
     other_app = project.serve(source, store)
 
@@ -277,13 +270,15 @@ def holder_token(store: Redis) -> int:
         return locks.inspect("account:1").fencing_token
 
 
-@pytest.mark.parametrize(("comparison", "status"), [("<", 409), ("<=", 200)])
+@pytest.mark.parametrize(("is_strict", "status"), [(True, 409), (False, 200)])
 def test_only_a_strict_request_is_refused_beside_a_longer_holder_of_its_token(
-    project: Project, shop: psycopg.Connection, store: Redis, comparison: str, status: int
+    project: Project, shop: psycopg.Connection, store: Redis, is_strict: bool, status: int
 ) -> None:
-    source = replace_once(project.source(is_fenced=True), ".fence < ", f".fence {comparison} ")
+    source = project.source(is_fenced=True)
+    if not is_strict:
+        source = source.replace("__lt=", "__lte=").replace("fence < ", "fence <= ")
     begin = "UPDATE shop_account SET fence = %(token)s WHERE fence < %(token)s"
-    write = "UPDATE shop_account SET balance = %(balance)s WHERE fence <= %(token)s"
+    write = "UPDATE shop_account SET balance = %(balance)s WHERE fence = %(token)s"
 
     with redis_server() as promoted, fencelock.connect(store.url, request_timeout=LIMIT) as locks:
         app = project.serve(source, promoted)

@@ -1,0 +1,234 @@
+"""Runs the guide's fenced Django and SQLAlchemy code beside a second holder, on two databases."""
+
+import re
+import sqlite3
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import django
+import django.conf
+import django.db
+import psycopg
+import pytest
+import sqlalchemy
+
+import fencelock
+from examples import DJANGO_MODELS, SQLALCHEMY_MODELS, example_with, replace_once
+from servers import Redis, redis_server, split_brain
+from support import LIMIT, LONG_TTL
+
+FIRST_CHECK = r"if not .*(fence__lt=|fence < ).*:"
+LATER_CHECK = r"if not .*(pk=pk, fence=|fence == ).*:"
+
+Database = sqlite3.Connection | psycopg.Connection
+Scope = dict[str, Any]
+
+
+class Shop:
+    """One framework's recipes, and an account. A statement fails if it has to wait for a lock."""
+
+    def __init__(self, framework: str, model: type, db: Database, path: Path) -> None:
+        self.framework = framework
+        self.model = model
+        self.db = db
+        self.path = path
+
+        if framework == "django":
+            self.header = example_with("from django.db")
+            self.source = example_with("status=409")
+        else:
+            self.header = example_with("FastAPI()") + example_with("create_engine")
+            self.source = example_with("populate_existing")
+
+    def read(self, column: str) -> int:
+        [(value,)] = self.db.execute(f"SELECT {column} FROM shop_account")
+        return value
+
+    def edit(self, pattern: str, replacement: str) -> None:
+        self.source, count = re.subn(pattern, replacement, self.source)
+        assert count > 0
+
+    def bill(self, store: Redis, meanwhile: Callable[[], object] = lambda: None) -> bool:
+        """Runs the job with a fee of 30, and returns `False` if it is refused."""
+
+        def fetch_fee(_: int) -> int:
+            meanwhile()
+            return 30
+
+        try:
+            self._run(store, lambda scope: scope["bill"](1), fetch_fee=fetch_fee)
+        except RuntimeError as error:
+            if "holder has" not in str(error):
+                raise
+            return False
+        return True
+
+    def charge(self, store: Redis, **names: object) -> None:
+        """Calls the view, without the web server that `test_transactions` has."""
+
+        def call(scope: Scope) -> None:
+            if self.framework == "django":
+                scope["charge"](None, 1)
+            else:
+                transaction = contextmanager(scope["transaction"])
+                with (
+                    scope["locks"].lock("account:1", ttl=LONG_TTL) as held,
+                    transaction(held) as db,
+                ):
+                    scope["charge"](1, held, db)
+
+        self._run(store, call, **names)
+
+    def _run(self, store: Redis, call: Callable[[Scope], object], **names: object) -> None:
+        source = re.sub(r"from \S+ import Account\n", "", self.header) + self.source
+        source = replace_once(source, "redis://localhost/", store.url)
+        # With this TTL, no renewal tells a holder that the store has forgotten its lock.
+        source = source.replace("wait=5, max_hold=30", f"wait={LIMIT}, ttl={LONG_TTL}")
+        scope: Scope = {"Account": self.model, **names}
+        exec(source, scope)
+
+        def run() -> None:
+            # Leaving the block reports a loss only after the commit.
+            with self._connected(scope), scope["locks"], suppress(fencelock.Lost):
+                call(scope)
+
+        # Each holder needs a thread, for its own Django connection and to avoid `AlreadyHeld`.
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(run).result()
+
+    @contextmanager
+    def _connected(self, scope: Scope) -> Iterator[None]:
+        if isinstance(self.db, sqlite3.Connection):
+            url = f"sqlite:///{self.path}"
+            settings = {"ENGINE": "django.db.backends.sqlite3", "NAME": self.path}
+            options = {"timeout": 0}
+        else:
+            url = "postgresql+psycopg:///postgres"
+            settings = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}
+            info = self.db.info
+            options = {"host": info.host, "user": info.user, "options": "-c lock_timeout=1"}
+
+        with ExitStack() as stack:
+            if self.framework == "django":
+                handler = django.db.ConnectionHandler({"default": {**settings, "OPTIONS": options}})
+                django.db.connections["default"] = stack.enter_context(closing(handler["default"]))
+            else:
+                scope["engine"] = sqlalchemy.create_engine(url, connect_args=options)
+                stack.callback(scope["engine"].dispose)
+            yield
+
+
+@pytest.fixture(scope="session")
+def models() -> dict[str, type]:
+    django.conf.settings.configure(LOGGING_CONFIG=None, TIME_ZONE=None)
+    django.setup()
+
+    def define(source: str) -> type:
+        scope: Scope = {"__name__": __name__}
+        exec(source, scope)
+        return scope["Account"]
+
+    return {"django": define(DJANGO_MODELS), "sqlalchemy": define(SQLALCHEMY_MODELS)}
+
+
+@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.needs_postgres)])
+def db(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Database]:
+    if request.param == "sqlite":
+        db = sqlite3.connect(tmp_path / "shop.db", isolation_level=None, check_same_thread=False)
+    else:
+        db = psycopg.connect(request.getfixturevalue("postgres_url"), autocommit=True)
+
+    with closing(db):
+        db.execute("CREATE TABLE shop_account (id int PRIMARY KEY, balance int, fence bigint)")
+        db.execute("INSERT INTO shop_account VALUES (1, 100, 0)")
+        yield db
+        db.execute("DROP TABLE shop_account")
+
+
+@pytest.fixture(params=["django", "sqlalchemy"])
+def shop(
+    request: pytest.FixtureRequest, models: dict[str, type], db: Database, tmp_path: Path
+) -> Shop:
+    return Shop(request.param, models[request.param], db, tmp_path / "shop.db")
+
+
+@pytest.fixture
+def store() -> Iterator[Redis]:
+    with redis_server() as server:
+        yield server
+
+
+def test_view_stores_its_token_even_if_it_only_reads(shop: Shop, store: Redis) -> None:
+    shop.edit(r"\w+\.balance -= 1|account\.save\(.*\)", "pass")
+    shop.charge(store)
+
+    assert shop.read("fence") > 0
+
+
+def test_view_keeps_a_newer_holder_out_until_it_commits(shop: Shop, store: Redis) -> None:
+    def lose_lock_to_newer() -> None:
+        store.client.flushall()
+        errors = (django.db.OperationalError, sqlalchemy.exc.OperationalError)
+        with pytest.raises(errors, match=r"database is locked|lock timeout"):
+            shop.charge(store, after_read=lambda: None)
+
+    shop.edit(r"(?=\b\w+\.balance -= 1)", "after_read(); ")
+    shop.charge(store, after_read=lose_lock_to_newer)
+
+    assert shop.read("balance") == 99
+
+
+def test_job_without_its_first_operation_is_refused(shop: Shop, store: Redis) -> None:
+    assert shop.bill(store)
+    shop.edit(FIRST_CHECK, "if False:")
+
+    assert not shop.bill(store)
+    assert shop.read("balance") == 70
+
+
+@pytest.mark.parametrize("is_checked", [True, False], ids=["recipe", "control"])
+def test_paused_job_loses_an_update_only_without_its_later_check(
+    shop: Shop, store: Redis, is_checked: bool
+) -> None:
+    def lose_lock_to_newer() -> None:
+        store.client.flushall()
+        assert shop.bill(store)
+
+    if not is_checked:
+        shop.edit(LATER_CHECK, "if False:")
+    is_refused = not shop.bill(store, lose_lock_to_newer)
+
+    assert is_refused == is_checked
+    assert shop.read("balance") == 70  # The control has accepted two fees of 30.
+
+
+@pytest.mark.parametrize("is_strict", [True, False], ids=["recipe", "control"])
+def test_jobs_with_equal_tokens_lose_an_update_only_with_a_lenient_first_check(
+    shop: Shop, store: Redis, is_strict: bool
+) -> None:
+    if not is_strict:
+        shop.source = shop.source.replace("__lt=", "__lte=").replace("fence < ", "fence <= ")
+
+    def run_second() -> None:
+        is_refused = not shop.bill(promoted)
+        assert is_refused == is_strict
+
+    shop.charge(store)  # The first run is slow, and the tokens are equal for only ten seconds.
+    with redis_server() as promoted:
+        split_brain(store, promoted, "account:1")
+        assert shop.bill(store, run_second)
+
+    assert shop.read("balance") == 69  # The control has accepted two fees of 30.
+
+
+def test_job_is_refused_after_a_stale_instance_has_put_an_old_token_back(
+    shop: Shop, store: Redis
+) -> None:
+    def save_stale_instance() -> None:
+        shop.db.execute("UPDATE shop_account SET balance = 200, fence = 0")
+
+    assert not shop.bill(store, save_stale_instance)
+    assert shop.read("balance") == 200
