@@ -259,7 +259,8 @@ class Client(_native.Client):
         with `if` logs a warning.
 
         The call behaves as if its body were in `with` or `async with`. Use those directly in a
-        generator, or if the work needs its guard for the fencing token or to check for a loss.
+        generator, or if the work needs its guard for the fencing token or to check for a loss. A
+        coroutine that loops needs that check, because it can swallow its cancellation.
 
         Use `with` for a database transaction too, as `Lock` describes. A loss cannot interrupt a
         synchronous function, so one that also has Django's `@transaction.atomic`, for example,

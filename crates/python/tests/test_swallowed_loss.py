@@ -1,0 +1,181 @@
+"""Async blocks that continue after the cancellation for a lost lock."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from typing import Any
+
+import pytest
+import redis.asyncio
+
+import fencelock
+from examples import example_with, replace_once
+from fencelock import Client
+from fencelock.testing import TestStore
+from servers import redis_server
+from support import LIMIT, LONG_TTL
+
+Work = Callable[[], Awaitable[None]]
+Entry = Callable[[Client, Work], Awaitable[None]]
+
+
+class ManualLoop(asyncio.SelectorEventLoop):
+    """An event loop whose clock moves only in `advance`."""
+
+    now = 0.0
+
+    def time(self) -> float:
+        return self.now
+
+    async def advance(self, seconds: float) -> None:
+        arrived = self.create_future()
+        self.call_later(seconds, arrived.set_result, None)
+        self.now += seconds
+        await arrived
+
+    def has_timers(self) -> bool:
+        return any(not timer.cancelled() for timer in self._scheduled)
+
+
+@pytest.fixture
+def loop() -> Iterator[ManualLoop]:
+    with closing(ManualLoop()) as manual:
+        yield manual
+
+
+async def in_lock(locks: Client, work: Work) -> None:
+    async with locks.lock("job", ttl=LONG_TTL):
+        await work()
+
+
+async def in_guard(locks: Client, work: Work) -> None:
+    async with await locks.semaphore("job", 2, ttl=LONG_TTL).acquire_async():
+        await work()
+
+
+async def in_decorator(locks: Client, work: Work) -> None:
+    await locks.locked("job", ttl=LONG_TTL)(work)()
+
+
+async def in_dependency(locks: Client, work: Work) -> None:
+    @asynccontextmanager
+    async def hold() -> AsyncIterator[None]:
+        async with locks.rwlock("job", ttl=LONG_TTL).read():
+            yield
+
+    async with AsyncExitStack() as stack:
+        await stack.enter_async_context(hold())
+        await work()
+
+
+every_entry = pytest.mark.parametrize("enter", [in_lock, in_guard, in_decorator, in_dependency])
+
+
+def advice(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
+    return [record for record in caplog.records if "check()" in record.getMessage()]
+
+
+async def lose(store: TestStore) -> None:
+    """Raises the cancellation for a loss."""
+    assert store.lose("job")
+    await asyncio.Future()
+
+
+@every_entry
+def test_block_that_continues_gets_one_warning_and_no_second_cancellation(
+    enter: Entry, loop: ManualLoop, caplog: pytest.LogCaptureFixture
+) -> None:
+    store = TestStore()
+    counts = []
+
+    async def work() -> None:
+        with suppress(asyncio.CancelledError):
+            await lose(store)
+        for seconds in (4, 2, 60, 60):
+            await loop.advance(seconds)
+            counts.append(len(advice(caplog)))
+
+    with store.client() as locks, pytest.raises(fencelock.Lost):
+        loop.run_until_complete(enter(locks, work))
+
+    assert counts == [0, 1, 1, 1]
+    [record] = advice(caplog)
+    assert (record.name, record.levelno) == ("fencelock", logging.WARNING)
+    assert "`job`" in record.getMessage()
+
+
+@every_entry
+@pytest.mark.parametrize("clean_up", [0, 4])
+def test_block_that_ends_in_time_leaves_no_warning_or_timer(
+    enter: Entry, clean_up: int, loop: ManualLoop, caplog: pytest.LogCaptureFixture
+) -> None:
+    store = TestStore()
+
+    async def work() -> None:
+        try:
+            await lose(store)
+        finally:
+            await loop.advance(clean_up)
+
+    async def main() -> None:
+        with pytest.raises(fencelock.Lost):
+            await enter(locks, work)
+        assert not loop.has_timers()
+        await loop.advance(60)
+
+    with store.client() as locks:
+        loop.run_until_complete(main())
+
+    assert not advice(caplog)
+
+
+def test_generator_whose_task_has_ended_gets_no_warning(
+    loop: ManualLoop, caplog: pytest.LogCaptureFixture
+) -> None:
+    store = TestStore()
+
+    async def items(locks: Client) -> AsyncIterator[None]:
+        async with locks.lock("job", ttl=LONG_TTL):
+            yield
+
+    async def consume(generator: AsyncIterator[None]) -> None:
+        await anext(generator)
+        await lose(store)
+
+    with store.client() as locks:
+        generator = items(locks)
+        task = loop.create_task(consume(generator))
+        loop.run_until_complete(asyncio.wait([task]))
+        loop.run_until_complete(loop.advance(60))
+        loop.run_until_complete(generator.aclose())
+
+    assert task.cancelled()
+    assert not advice(caplog)
+
+
+@pytest.mark.parametrize(("check", "writes"), [("held.check()", 1), ("pass", 3)])
+def test_only_a_check_stops_the_guides_loop_if_redis_py_swallows_the_cancellation(
+    check: str, writes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = TestStore()
+    send = redis.asyncio.Connection.send_command
+
+    # In `asyncio.wait_for`, this takes a race and a Python older than 3.12, so the test forces it.
+    async def send_and_swallow(connection: object, *command: object, **options: object) -> None:
+        await send(connection, *command, **options)
+        if command[0] == "RPUSH" and store.lose("import"):
+            with pytest.raises(asyncio.CancelledError):
+                await asyncio.sleep(LIMIT)
+
+    monkeypatch.setattr(redis.asyncio.Connection, "send_command", send_and_swallow)
+    source = replace_once(example_with("redis.asyncio"), "held.check()", check)
+    source = replace_once(source, "asyncio.run(main())", "")
+    example: dict[str, Any] = {}
+
+    with redis_server() as server:
+        exec(source.replace("redis://localhost/", server.url), example)
+        with store.patch(example["locks"]), pytest.raises(fencelock.Lost):
+            asyncio.run(example["main"]())
+
+        assert server.client.llen("batches") == writes
