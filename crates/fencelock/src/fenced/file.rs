@@ -21,7 +21,10 @@
 //! - Writing the file directly or deleting the extra files bypasses the check.
 //! - The flock is held for the duration of the disk I/O. A process that is *stopped* in that window
 //!   blocks others until it resumes or is killed. This affects availability, not safety.
-//! - Each write replaces the file. Permissions are preserved, but hard links and ownership are not.
+//! - Each write replaces the file. Its mode is preserved, and so are its owner and group if the
+//!   writer may set them. Hard links and access control lists are not.
+//! - If several users write, each must be able to read the file and to replace files in its
+//!   directory. Create the file first, because the extra files take their readers from it.
 //!
 //! All calls block on the disk and on other writers. From async code, use `spawn_blocking`.
 //!
@@ -44,17 +47,19 @@
 //! # Ok(()) }
 //! ```
 
+mod disk;
+
 use std::{
     error,
     ffi::OsString,
-    fmt,
-    fs::{self, File, OpenOptions},
-    io::{self, ErrorKind, Write as _},
+    fmt, fs,
+    io::{self, ErrorKind},
     path::{Path, PathBuf},
 };
 
 use fencelock_core::FencingToken;
 
+use self::disk::{if_found, open_lock, remove_durably, replace_durably};
 use super::{Checked, check, digits, from_digits, raise_once};
 
 /// A file protected by fencing tokens.
@@ -160,12 +165,7 @@ impl FencedFile {
         self.check_kind()?;
 
         let locking = |source| self.error("locking its fence file", source);
-        let lock = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(self.beside(".fence-lock"))
-            .map_err(locking)?;
+        let lock = open_lock(&self.beside(".fence-lock"), &self.path).map_err(locking)?;
         // The file lock ends with the descriptor, even if the process is killed.
         lock.lock().map_err(locking)?;
 
@@ -199,7 +199,8 @@ impl FencedFile {
     /// Replaces `target`. The caller holds the file lock, so one temporary name suffices.
     fn replace(&self, target: &Path, content: &[u8]) -> Result<(), FileError> {
         let temporary = self.beside(".fence-new");
-        replace_durably(target, &temporary, content).map_err(|source| self.error("writing", source))
+        replace_durably(target, &temporary, content, &self.path)
+            .map_err(|source| self.error("writing", source))
     }
 
     fn beside(&self, ending: &str) -> PathBuf {
@@ -214,52 +215,7 @@ impl FencedFile {
 }
 
 fn content_of(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    match fs::read(path) {
-        Ok(content) => Ok(Some(content)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// Writes `content` to `temporary` and renames it to `target`, whose permissions it keeps.
-fn replace_durably(target: &Path, temporary: &Path, content: &[u8]) -> io::Result<()> {
-    let mut file = File::create(temporary)?;
-    file.write_all(content)?;
-
-    match fs::metadata(target) {
-        Ok(before) => file.set_permissions(before.permissions())?,
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
-    }
-
-    file.sync_all()?;
-    fs::rename(temporary, target)?;
-    sync_folder(target)
-}
-
-/// Removes `path` if it exists.
-fn remove_durably(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Ok(()) => {}
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
-    }
-    sync_folder(path)
-}
-
-/// Makes a rename durable by syncing its directory.
-fn sync_folder(path: &Path) -> io::Result<()> {
-    let folder = match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        _ => Path::new("."),
-    };
-
-    // Windows cannot open a directory this way, and does not need to.
-    if cfg!(unix) {
-        let directory = File::open(folder)?;
-        directory.sync_all()?;
-    }
-    Ok(())
+    if_found(fs::read(path))
 }
 
 /// An error from accessing a [`FencedFile`]. A write may or may not have happened; retry with the

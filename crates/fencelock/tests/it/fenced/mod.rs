@@ -5,6 +5,7 @@
 mod equal_tokens;
 mod examples;
 mod file;
+mod file_access;
 mod http;
 mod one_holder;
 mod postgres;
