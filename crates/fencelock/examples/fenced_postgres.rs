@@ -34,16 +34,18 @@ pub(crate) async fn example(store: &str, database: &str) -> paused::Outcome {
 
     let second = paused::next_holder(&locks).await?;
     let new = second.fencing_token().ok_or("a native lock has fencing tokens")?;
+    // A holder that leaves out its first operation is refused.
+    assert!(!post(database, sql::CHECK_EQUAL, new, 10)?);
     assert!(post(database, sql::RAISE_ONCE, new, 10)?);
     println!("holder {new} acquires the lock and writes");
 
-    assert!(!post(database, sql::RAISE, old, 100)?);
+    assert!(!post(database, sql::CHECK_EQUAL, old, 100)?);
     println!("the first holder resumes, and its write is rejected");
 
     assert!(!post(database, sql::RAISE_ONCE, new, 1_000)?);
     println!("a third holder that a failover gave the same token is rejected too");
 
-    assert!(post(database, sql::RAISE, new, 20)?);
+    assert!(post(database, sql::CHECK_EQUAL, new, 20)?);
     assert_eq!(psql(database, &[], "SELECT sum(amount) FROM postings;")?, "31\n");
     println!("only the three valid writes were stored");
 
@@ -55,7 +57,7 @@ pub(crate) async fn example(store: &str, database: &str) -> paused::Outcome {
 
 /// Inserts a row, or returns `false` if the token is stale.
 ///
-/// `raise` is `RAISE_ONCE` in a holder's first transaction, and `RAISE` in its later ones.
+/// `raise` is `RAISE_ONCE` in a holder's first transaction, and `CHECK_EQUAL` in its later ones.
 fn post(
     database: &str,
     raise: &str,

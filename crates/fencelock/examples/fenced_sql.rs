@@ -39,12 +39,14 @@ pub(crate) async fn example(store: &str) -> paused::Outcome {
     let second = paused::next_holder(&locks).await?;
     let new = second.fencing_token().ok_or("a native lock has fencing tokens")?;
     // The row and the ledger each store a token, so each needs a first operation.
+    assert!(!set_state(&database, new, "too early")?);
+    assert!(!post(&mut database, sql::CHECK_EQUAL, new, 10)?);
     assert_eq!(raise_and_read(&database, new)?.as_deref(), Some("drafted"));
     assert!(post(&mut database, sql::RAISE_ONCE, new, 10)?);
     println!("holder {new} acquires the lock, reads and posts an amount");
 
     assert!(!set_state(&database, old, "paid")?);
-    assert!(!post(&mut database, sql::RAISE, old, 100)?);
+    assert!(!post(&mut database, sql::CHECK_EQUAL, old, 100)?);
     println!("the first holder resumes, and both of its writes are rejected");
 
     assert_eq!(raise_and_read(&database, new)?, None);
@@ -52,9 +54,10 @@ pub(crate) async fn example(store: &str) -> paused::Outcome {
     println!("a third holder that a failover gave the same token is rejected too");
 
     assert!(set_state(&database, new, "sent")?);
+    assert!(post(&mut database, sql::CHECK_EQUAL, new, 20)?);
     let posted: i64 =
         database.query_row("SELECT sum(amount) FROM postings", [], |row| row.get(0))?;
-    assert_eq!(posted, 11);
+    assert_eq!(posted, 31);
     println!("the second holder's write is accepted");
 
     second.release().await;
@@ -65,8 +68,8 @@ pub(crate) async fn example(store: &str) -> paused::Outcome {
 
 /// Updates the row, as a holder's later operation. Returns `false` if the token is stale.
 fn set_state(database: &Connection, token: FencingToken, state: &str) -> rusqlite::Result<bool> {
-    let update = "UPDATE invoices SET state = $1, fence = $2 WHERE id = $3 AND fence <= $2";
-    let changed_rows = database.execute(update, (state, number(token), "42"))?;
+    let update = "UPDATE invoices SET state = $1 WHERE id = $2 AND fence = $3";
+    let changed_rows = database.execute(update, (state, "42", number(token)))?;
     Ok(changed_rows == 1)
 }
 
@@ -84,7 +87,7 @@ fn raise_and_read(database: &Connection, token: FencingToken) -> rusqlite::Resul
 
 /// Runs a transaction that is fenced by its first statement. Returns `true` if it committed.
 ///
-/// `raise` is `RAISE_ONCE` in a holder's first transaction, and `RAISE` in its later ones.
+/// `raise` is `RAISE_ONCE` in a holder's first transaction, and `CHECK_EQUAL` in its later ones.
 fn post(
     database: &mut Connection,
     raise: &str,

@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -69,6 +70,19 @@ def test_write_without_a_first_operation_is_refused(store: Redis, data: Redis) -
     assert deposit(store, data.port)
     assert not deposit(store, data.port, omitted)
     assert balance(data) == 30
+
+
+def test_runbook_recovers_from_a_future_token(store: Redis, data: Redis) -> None:
+    runbook = (Path(__file__).parents[3] / "docs/operating/runbook.md").read_text()
+    (reset,) = (text for text in runbook.split("`") if text.startswith("HDEL"))
+    assert deposit(store, data.port)
+
+    data.client.hincrby(KEY, "fencing_token", 86_400_000_000)
+    assert not deposit(store, data.port)
+
+    data.client.execute_command(*reset.split())
+    assert deposit(store, data.port)
+    assert balance(data) == 60
 
 
 @pytest.mark.parametrize("is_checked", [True, False], ids=["recipe", "control"])

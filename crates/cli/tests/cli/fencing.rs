@@ -1,15 +1,51 @@
-//! Runs the manual's fenced psql script under `run`.
+//! Runs the manual's fenced scripts under `run`.
 
-use std::{path::PathBuf, time::SystemTime};
+mod file;
+
+use std::{
+    path::PathBuf,
+    time::{Duration, SystemTime},
+};
 
 use fencelock_testkit::{Postgres, RedisServer};
 
-use crate::support::Fixture;
+use crate::support::{Fixture, PATIENT};
 
 const TOKEN: &str = "$FENCELOCK_FENCING_TOKEN";
 const PLACEHOLDER: &str = "-- Protected reads and writes go here.";
 const WITHDRAW: &str =
     "SELECT balance FROM account \\gset\nUPDATE account SET balance = :balance - 30;";
+
+/// Returns one of the blocks in `language` on the page about fencing.
+fn block(language: &str, index: usize) -> &'static str {
+    let page = include_str!("../../../../docs/concepts/fencing.md");
+    let rest = page.split(&format!("```{language}\n")).nth(index + 1).unwrap();
+    rest.split_once("```").unwrap().0
+}
+
+/// Returns the runbook's command that begins with `start`.
+fn remedy(start: &str) -> &'static str {
+    let runbook = include_str!("../../../../docs/operating/runbook.md");
+    runbook.split('`').find(|text| text.starts_with(start)).unwrap()
+}
+
+/// Runs `script` while the store's clock is a day ahead, and checks that `reset` ends the refusals.
+fn assert_recovers_from_a_future_token(script: &str, fixture: &Fixture, reset: impl FnOnce()) {
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    let server = RedisServer::builder().clock().start();
+    let store = format!("{}?{PATIENT}", server.url());
+    let run = || fixture.run(["run", "job", "--store", &store, "-c", script]).code;
+    server.clock().advance(DAY);
+    assert_eq!(run(), 0);
+
+    server.clock().step_back(DAY);
+    server.cli(&["FLUSHALL"]);
+    assert_eq!(run(), 3);
+
+    reset();
+    assert_eq!([run(), run()], [0, 0]);
+}
 
 /// A PostgreSQL server with an account of 100, and the scripts that change it.
 struct Bank {
@@ -28,13 +64,11 @@ impl Bank {
              CREATE TABLE account AS SELECT 100 AS balance",
         );
 
-        let guide = include_str!("../../../../docs/concepts/fencing.md");
-        let (_, from_script) = guide.split_once("```sql").unwrap();
-        let (script, _) = from_script.split_once("```").unwrap();
-        let script = script.replace(PLACEHOLDER, WITHDRAW);
+        let script = block("sql", 0).replace(PLACEHOLDER, WITHDRAW);
+        let insert = &script[script.find("INSERT").unwrap()..script.find("SELECT :ROW").unwrap()];
 
         let first = fixture.write("first.sql", &script);
-        let later = fixture.write("later.sql", &script.replace(" < ", " <= "));
+        let later = fixture.write("later.sql", &script.replace(insert, block("sql", 1)));
         Self { server, first, later }
     }
 
@@ -66,6 +100,29 @@ fn script_refuses_a_lower_token_needs_postgres() {
     assert_eq!(run("1", &bank.first), 3);
     assert_eq!(run("1", &bank.later), 3);
     assert_eq!(bank.balance(), "70");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn later_script_is_refused_without_the_first_needs_postgres() {
+    let fixture = Fixture::new();
+    let bank = Bank::new(&fixture);
+    let run = |script| fixture.run(["run", "ledger", "-c", &bank.command(TOKEN, &[script])]).code;
+
+    assert_eq!([&bank.later, &bank.first, &bank.later].map(run), [3, 0, 3]);
+    assert_eq!(bank.balance(), "70");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn runbook_recovers_from_a_future_token_needs_postgres() {
+    let fixture = Fixture::new();
+    let bank = Bank::new(&fixture);
+
+    assert_recovers_from_a_future_token(&bank.command(TOKEN, &[&bank.first]), &fixture, || {
+        bank.server.sql(remedy("DELETE FROM fences"));
+    });
+    assert_eq!(bank.balance(), "10");
 }
 
 /// Two servers that know nothing of each other stand for the two sides of a split brain.

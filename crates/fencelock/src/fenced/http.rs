@@ -26,7 +26,8 @@
 //!
 //! The service must store the highest token of each resource durably, and must check it, update it
 //! and write atomically. Use an [`sql`](super::sql) transaction, a [`file`](mod@super::file), or
-//! [`Precondition::check`] inside your own critical section.
+//! [`Precondition::check`] inside your own critical section. To notice a missing first operation,
+//! check later ones with [`check_equal`](super::check_equal) instead.
 //!
 //! # Limits
 //!
@@ -35,7 +36,7 @@
 //!   parser, such as JavaScript's `parseInt`, would ignore the parameter instead.
 //! - A first operation changes the stored token, so no cache may answer it. Prefer `POST` to `GET`.
 //! - Calls to downstream services are unprotected unless the header is forwarded.
-//! - A later request that a proxy duplicates is accepted twice. Use an idempotency key as well.
+//! - No client or proxy may [resend](super#requirements) a later request, as many do with `PUT`.
 //! - A fencing token is not a secret or a credential. It guards against faults, not attackers.
 //!
 //! # Examples
@@ -77,7 +78,8 @@ const RAISE_ONCE: &str = "raise-once";
 pub enum Precondition {
     /// A holder's first operation, whose token must be higher than the stored one.
     RaiseOnce(FencingToken),
-    /// A holder's later operation, whose token may also equal the stored one.
+    /// A holder's *later* operation, and never its first, which is [`RaiseOnce`](Self::RaiseOnce).
+    /// Its token must be at least the stored one.
     Raise(FencingToken),
 }
 

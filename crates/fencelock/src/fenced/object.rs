@@ -7,13 +7,17 @@
 //!   GET object                     -> bytes and ETag, or 404
 //!   open(bytes), then raise_once(seen, token) or put(seen, token)   -> Stale: stop
 //!   PUT seal(token, content)          If-Match: ETag, or If-None-Match: * after a 404
-//!     200: done     412 or 409: concurrent write, start again     no response: start again
+//!     200: done     412 or 409: start again     no response: acquire the lock again
 //! ```
 //!
 //! A holder's [first operation](super#the-rule) uses [`raise_once`], and its later ones use [`put`].
 //! To begin with a read, rewrite the existing content with the new token. A delayed write from the
 //! previous holder then finds a different `ETag` or a higher token. If a first `PUT` was applied but
 //! its response was lost, the next attempt is refused, and the holder must acquire the lock again.
+//!
+//! **When a later write starts again, send the same content.** A client that resends a `PUT`
+//! reports the copy's 412, so the object may already have your change, even if the next attempt is
+//! refused. A delayed copy is harmless here, unless the holder restores the content that it replaced.
 //!
 //! **The token must be in the content, not the metadata.** An S3 `ETag` is a digest of the content
 //! only, so a change to metadata would not make a delayed `If-Match` fail. (Azure's `ETag` and

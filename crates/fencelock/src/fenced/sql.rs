@@ -11,7 +11,7 @@
 //! ```sql
 //! CREATE TABLE invoices (id TEXT PRIMARY KEY, state TEXT NOT NULL, fence BIGINT NOT NULL DEFAULT 0);
 //! UPDATE invoices SET fence = $1 WHERE id = $2 AND fence < $1 RETURNING state;  -- first operation
-//! UPDATE invoices SET state = $1, fence = $2 WHERE id = $3 AND fence <= $2;     -- later ones
+//! UPDATE invoices SET state = $1 WHERE id = $2 AND fence = $3;                  -- later ones
 //! ```
 //!
 //! If the statement changes one row, the token was accepted. If it changes none, the token is stale
@@ -21,8 +21,8 @@
 //! # Protecting a transaction
 //!
 //! Run [`CREATE`] once. Begin a holder's first transaction with [`RAISE_ONCE`] and each later one
-//! with [`RAISE`], and roll back if that statement changes no row. It locks the token's row until
-//! the transaction ends, so a concurrent transaction waits for the commit before it is checked.
+//! with [`CHECK_EQUAL`], and roll back if that statement changes no row. Each locks the token's row
+//! until the transaction ends, so a concurrent transaction waits for the commit before its check.
 //! This is safe at every isolation level. Above READ COMMITTED, PostgreSQL may report a
 //! serialization failure instead; retry the transaction from its first statement.
 //!
@@ -64,8 +64,8 @@
 //! };
 //! let (old, new) = (FencingToken::new(33)?, FencingToken::new(34)?);
 //! assert!(note(sql::RAISE_ONCE, new, "the holder's first note")?);
-//! assert!(note(sql::RAISE, new, "its second note")?);
-//! assert!(!note(sql::RAISE, old, "by a stale holder")?);
+//! assert!(note(sql::CHECK_EQUAL, new, "its second note")?);
+//! assert!(!note(sql::CHECK_EQUAL, old, "by a stale holder")?);
 //! assert!(!note(sql::RAISE_ONCE, new, "by another holder with the same token")?);
 //! # Ok(()) }
 //! ```
@@ -90,8 +90,16 @@ pub const RAISE_ONCE: &str = "\
 INSERT INTO fences (name, token) VALUES ($1, $2)
 ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE fences.token < excluded.token";
 
-/// Works like [`RAISE_ONCE`], but also accepts an equal token. Use it in a holder's later
-/// transactions.
+/// Checks that the resource named `$1` has token `$2`, as a holder's later operation.
+///
+/// It changes one row if so, and none otherwise. It is an `UPDATE` so that it locks that row, and
+/// no other holder can begin before this transaction ends.
+pub const CHECK_EQUAL: &str = "UPDATE fences SET token = token WHERE name = $1 AND token = $2";
+
+/// Checks a holder's *later* operation, and must never be its first, which is [`RAISE_ONCE`].
+///
+/// It changes one row if token `$2` is at least that of the resource named `$1`, and none
+/// otherwise. Prefer [`CHECK_EQUAL`] in new code.
 pub const RAISE: &str = "\
 INSERT INTO fences (name, token) VALUES ($1, $2)
 ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE fences.token <= excluded.token";

@@ -12,7 +12,7 @@ CREATE TABLE invoices (id TEXT PRIMARY KEY, state TEXT NOT NULL, fence BIGINT NO
 INSERT INTO invoices (id, state) VALUES ('42', 'new');
 PREPARE first AS
     UPDATE invoices SET fence = $1 WHERE id = $2 AND fence < $1 RETURNING state;
-PREPARE pay AS UPDATE invoices SET state = $1, fence = $2 WHERE id = $3 AND fence <= $2;
+PREPARE pay AS UPDATE invoices SET state = $1 WHERE id = $3 AND fence = $2;
 ";
 
 fn prepared() -> String {
@@ -62,12 +62,14 @@ fn statements_reject_stale_tokens_needs_postgres() {
 
     let script = format!(
         "{ROW}
+         EXECUTE pay('early', 33, '42'); EXECUTE first(33, '42');
          EXECUTE pay('drafted', 33, '42'); EXECUTE first(34, '42'); EXECUTE first(34, '42');
          EXECUTE pay('late', 33, '42'); EXECUTE pay('sent', 34, '42'); EXECUTE pay('done', 34, '42');
          SELECT state FROM invoices;"
     );
     let printed = psql::run(&database, &script);
     // The rows of RETURNING come before the count; a refused first operation returns none.
+    assert!(printed.contains("UPDATE 0\nnew\n"), "{printed}");
     assert!(printed.contains("UPDATE 1\ndrafted\nUPDATE 1\nUPDATE 0\nUPDATE 0\n"), "{printed}");
     assert!(printed.ends_with("UPDATE 0\nUPDATE 1\nUPDATE 1\ndone\n"), "{printed}");
 }
@@ -160,6 +162,31 @@ fn stale_serializable_transaction_fails_needs_postgres() {
     before.send("EXECUTE raise('x', 33);\n\\echo state :SQLSTATE\nROLLBACK;");
     assert!(before.end().contains("state 40001"));
     assert_eq!(psql::run(&database, "SELECT token FROM fences;"), "34\n");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn later_operation_and_a_new_holder_wait_for_each_other_needs_postgres() {
+    let database = Postgres::start();
+    psql::run(&database, &format!("{}; INSERT INTO fences VALUES ('x', 34);", sql::CREATE));
+    let begin = format!("{} PREPARE later AS {}; BEGIN;", prepared(), sql::CHECK_EQUAL);
+
+    for (ahead, accepted, behind, result) in [
+        ("later('x', 34)", "UPDATE 1", "once('x', 35)", "INSERT 0 1"),
+        ("once('x', 36)", "INSERT 0 1", "later('x', 35)", "UPDATE 0"),
+    ] {
+        let mut first = Session::open(&database);
+        first.send(&format!("{begin} EXECUTE {ahead};"));
+        first.wait_for_line(accepted);
+
+        let mut second = Session::open(&database);
+        second.send(&format!("{begin} EXECUTE {behind}; COMMIT;"));
+        until_blocked(&database);
+
+        first.send("COMMIT;");
+        first.end();
+        assert_eq!(counts(&second.end()), [result]);
+    }
 }
 
 /// Waits until a session is blocked by another transaction's lock.

@@ -29,6 +29,42 @@ fn statements_reject_stale_tokens() {
 }
 
 #[test]
+fn later_operation_needs_a_committed_first_one() {
+    let database = database();
+    let run = |statement: &str, number: i64| database.execute(statement, ("x", number)).unwrap();
+    assert_eq!(run(sql::CHECK_EQUAL, 34), 0);
+    assert_eq!(run(sql::RAISE_ONCE, 34), 1);
+
+    let transaction = database.unchecked_transaction().unwrap();
+    assert_eq!(run(sql::RAISE_ONCE, 35), 1);
+    transaction.rollback().unwrap();
+
+    assert_eq!([33, 34, 35].map(|number| run(sql::CHECK_EQUAL, number)), [0, 1, 0]);
+}
+
+#[test]
+fn withdrawal_of_the_manual_needs_its_first_operation_and_can_be_reset() {
+    let page = include_str!("../../../../../docs/concepts/fencing.md");
+    let runbook = include_str!("../../../../../docs/operating/runbook.md");
+    let mut statements = page.split('"').filter(|text| text.starts_with("UPDATE accounts"));
+    let (first, later) = (statements.next().unwrap(), statements.next().unwrap());
+    let reset = runbook.split('`').find(|text| text.starts_with("UPDATE accounts")).unwrap();
+
+    let database = database();
+    let create = "CREATE TABLE accounts AS SELECT 42 AS id, 100 AS balance, 0 AS fence";
+    database.execute_batch(create).unwrap();
+    let begins = |token: i64| database.query_one(first, (token, 42), |_| Ok(())).is_ok();
+    let writes = |token: i64| database.execute(later, (70, 42, token)).unwrap() == 1;
+
+    assert!(!writes(999));
+    assert!(begins(999) && writes(999));
+
+    assert!(!begins(34));
+    database.execute_batch(reset).unwrap();
+    assert!(begins(34) && writes(34) && !writes(999));
+}
+
+#[test]
 fn out_of_range_tokens_are_rejected() {
     let database = database();
     for number in [0, -1, 9_007_199_254_740_992] {
