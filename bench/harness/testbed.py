@@ -139,12 +139,17 @@ class Testbed(ExitStack):
         self.run(WORKER, "init", *(node.url for node in nodes))
         return nodes
 
-    def relay(self, store: Store, delay: float) -> int:
-        """Returns a port that leads to the store, with a delay in each direction."""
+    def relay(self, store: Store, delay: float) -> Store:
+        """Returns a route to the store with a delay in each direction."""
+        server_port = urlsplit(store.url).port
+        assert server_port
+
         listener = self.enter_context(socket.create_server(("127.0.0.1", 0)))
         self.callback(listener.shutdown, socket.SHUT_RDWR)
-        relay.start(listener, int(store.url.rpartition(":")[2]), delay)
-        return int(listener.getsockname()[1])
+        relay.start(listener, server_port, delay)
+
+        port = listener.getsockname()[1]
+        return store._replace(url=store.url.replace(f":{server_port}", f":{port}"))
 
     def sqlite(self) -> Store:
         return Store(f"sqlite:{tempfile.mkdtemp(dir=self.folder)}/locks.db")

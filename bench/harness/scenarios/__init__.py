@@ -5,7 +5,18 @@ from typing import NamedTuple
 
 from ..page import Section
 from ..testbed import Testbed
-from . import burst, contended, costs, distant, growth, postgres, primitives, python, uncontended
+from . import (
+    burst,
+    contended,
+    costs,
+    distant,
+    growth,
+    postgres,
+    postgres_names,
+    primitives,
+    python,
+    uncontended,
+)
 
 
 class Scenario(NamedTuple):
@@ -31,6 +42,7 @@ SCENARIOS = {
     "holders": Scenario(growth.holders, ["rust"]),
     "waiters": Scenario(growth.waiters, ["rust", "cli"]),
     "postgres": Scenario(postgres.postgres, ["rust", "go"], limit_seconds=400),
+    "postgres-names": Scenario(postgres_names.postgres_names, ["rust"]),
     "python": Scenario(python.python, ["python"]),
     "command": Scenario(costs.command, ["cli"]),
     "renewals": Scenario(costs.renewals, ["rust"]),

@@ -103,7 +103,8 @@ def replicated(testbed: Testbed) -> Store:
     """Starts a primary with one distant replica."""
     store = testbed.redis()
     primary, replica = testbed.connect(store), testbed.connect(testbed.redis())
-    replica.replicaof("127.0.0.1", str(testbed.relay(store, REPLICA_DELAY_SECONDS)))
+    route = testbed.relay(store, REPLICA_DELAY_SECONDS)
+    replica.replicaof("127.0.0.1", route.url.rpartition(":")[2])
     # The first key arrives with the snapshot, and the second on the command stream.
     for key in ("snapshot", "stream"):
         primary.set(key, "")

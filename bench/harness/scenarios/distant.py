@@ -20,9 +20,7 @@ WORKLOADS = [
 
 
 def round_trip(testbed: Testbed) -> Section:
-    # The relay's own threads take part of the round trip.
-    overhead = ping(testbed, distant(testbed, ROUND_TRIP_SECONDS / 2)) - ROUND_TRIP_SECONDS
-    delay = max(0, (ROUND_TRIP_SECONDS - overhead) / 2)
+    delay = relay_delay(testbed)
     rows, headlines = [], []
     for title, names, processes, metric in WORKLOADS:
         groups = [
@@ -46,9 +44,15 @@ def cells(results: Results, metric: str, ratio: str) -> list[str]:
     return [*rates, summary(column(results[FENCELOCK.label], ratio))]
 
 
+def relay_delay(testbed: Testbed) -> float:
+    """Returns the delay in each direction that gives the intended round trip."""
+    # The relay's own threads take part of the round trip.
+    overhead = ping(testbed, distant(testbed, ROUND_TRIP_SECONDS / 2)) - ROUND_TRIP_SECONDS
+    return max(0, (ROUND_TRIP_SECONDS - overhead) / 2)
+
+
 def distant(testbed: Testbed, delay: float) -> Store:
-    store = testbed.redis()
-    return store._replace(url=f"redis://127.0.0.1:{testbed.relay(store, delay)}")
+    return testbed.relay(testbed.redis(), delay)
 
 
 def ping(testbed: Testbed, store: Store) -> float:

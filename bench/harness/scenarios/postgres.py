@@ -35,9 +35,13 @@ def postgres(testbed: Testbed) -> Section:
     return Section([*tables, describe_postgres()], headlines=fast.headlines)
 
 
-def measure(testbed: Testbed, store: Store) -> Section:
+def create_leases(testbed: Testbed, store: Store) -> None:
     leases = "CREATE TABLE leases (name text PRIMARY KEY, owner int, expires_at timestamptz)"
     testbed.run("psql", store.url, "--command", leases)
+
+
+def measure(testbed: Testbed, store: Store) -> Section:
+    create_leases(testbed, store)
     pooler = testbed.pgbouncer(store)
     notified = pooler._replace(url=f"{pooler.url}&notify_port={urlsplit(store.url).port}")
     stores = {POOLED.label: pooler, NOTIFIED.label: notified}

@@ -32,6 +32,7 @@ pub async fn serve<L: Lock>(lock: L) -> Result {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["cycle", end, ref names @ ..] => spawn(lock, names, end.parse()?, 1).await?,
             ["repeat", count, name] => spawn(lock, &[name], 0, count.parse()?).await?,
+            ["once", ref names @ ..] => reply(&[once(lock, names).await?]),
             ["hold", ref names @ ..] => {
                 hold(lock, names, &mut held).await?;
                 reply(&[]);
@@ -72,6 +73,16 @@ async fn cycle(lock: &impl Lock, name: String, end: i64, count: usize) -> Result
             return Ok(grants);
         }
     }
+}
+
+/// Acquires and releases each name in turn. Returns how long that took.
+async fn once(lock: &impl Lock, names: &[&str]) -> Result<i64> {
+    let start = now();
+    for name in names {
+        let guard = lock.acquire(name).await?;
+        lock.release(name, guard).await?;
+    }
+    Ok(now() - start)
 }
 
 async fn hold<L: Lock>(lock: &'static L, names: &[&str], held: &mut Held<L>) -> Result {
