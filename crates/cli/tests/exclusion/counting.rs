@@ -78,3 +78,37 @@ fn the_released_binary_and_this_one_exclude_each_other_needs_release() {
         assert_eq!(server.sql("SELECT to_regclass('fencelock_locks')"), "");
     }
 }
+
+/// Only a client that stays connected inserts a row with a single statement.
+#[tokio::test]
+#[ignore = "needs a released binary"]
+async fn the_released_binary_and_a_connected_client_share_new_names_needs_release() {
+    let released = std::env::var("RELEASED_FENCELOCK").expect("RELEASED_FENCELOCK is set");
+    let server = Postgres::start();
+    let fixture = Fixture::at(&server.url());
+    let acquire = |name: &str| {
+        let script = format!("\"{released}\" acquire {name} --no-wait --ttl 10m");
+        finish_within(COUNTED_WITHIN, &mut fixture.shell(&script)).code
+    };
+
+    let first = acquire("first");
+    if first != 0 {
+        assert!(matches!(first, 64 | 78), "only releases before 0.1.2 reject the URL");
+        return;
+    }
+
+    let client = fencelock::connect(&server.url()).await.unwrap();
+    for number in 0..10 {
+        let theirs = format!("theirs:{number}");
+        assert_eq!(acquire(&theirs), 0);
+        assert!(matches!(client.mutex(&theirs).try_lock().await, Ok(fencelock::Attempt::Busy(_))));
+
+        let ours = format!("ours:{number}");
+        let guard = client.mutex(&ours).lock().await.unwrap();
+        assert_eq!(acquire(&ours), 75);
+
+        let _ = guard.release().await;
+        assert_eq!(acquire(&ours), 0);
+        assert!(matches!(client.mutex(&ours).try_lock().await, Ok(fencelock::Attempt::Busy(_))));
+    }
+}

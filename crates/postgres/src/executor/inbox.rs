@@ -104,8 +104,19 @@ impl Inbox {
                 Ok(reply.map(|answer| *answer.downcast().expect("a job returns its caller's type")))
             }
             // The worker drops a job whose deadline has passed.
-            Some(Err(_)) | None => Err(self.timed_out(status.outcome())),
+            Some(Err(_)) | None => Err(self.withdraw_late(&status)),
         }
+    }
+
+    /// Withdraws a request whose deadline has passed, if possible, and returns its error.
+    fn withdraw_late(&self, status: &Status) -> StoreError {
+        let outcome = status.outcome();
+
+        // The server answers a statement before it commits, so no disk or replica is to blame.
+        if status.is_unanswered() {
+            return self.timed_out(Outcome::NotDone).with_outcome(outcome);
+        }
+        self.timed_out(outcome)
     }
 
     pub(crate) fn timed_out(&self, outcome: Outcome) -> StoreError {
@@ -125,7 +136,7 @@ impl Inbox {
                  replicas"
             }
             (_, Activity::Connecting) => "while connecting",
-            (_, Activity::Working) => "before it was executed",
+            (_, Activity::Working) => "before the server answered",
             (_, Activity::Blocked) => {
                 "because another transaction keeps the lock's row or its table locked"
             }

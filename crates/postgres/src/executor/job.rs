@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Acquired, LockName, Moment, Renewed, StoreTime};
+use fencelock_core::{Acquired, LockName, Moment, Renewed, Retain, StoreTime};
 use fencelock_store::{
     Outcome, Reply, StoreError, StoreResult,
     rt::{IgnorePoison, sync::oneshot},
@@ -36,6 +36,10 @@ pub(crate) struct Operation {
     pub(crate) names: Vec<LockName>,
     /// Whether this is an acquire that would wait for a busy lock, and can do so outside the queue.
     pub(crate) may_wait: bool,
+    /// Whether this is an acquire for one holder alone.
+    pub(crate) is_exclusive_acquire: bool,
+    /// How long an acquire asks for its record to be kept after the lease.
+    pub(crate) retain: Retain,
     /// The shortest TTL, if this is a renewal.
     pub(crate) renews: Option<Duration>,
     /// The store time from which the operation must read the server's clock instead of estimating it.
@@ -51,6 +55,8 @@ impl Operation {
         Self {
             names: names.to_vec(),
             may_wait: false,
+            is_exclusive_acquire: false,
+            retain: Retain::NOTHING,
             renews: None,
             exact_from: None,
             apply: Box::new(move |rows| Box::new(apply(rows))),
@@ -61,6 +67,14 @@ impl Operation {
 pub(crate) enum Work {
     Operation(Operation),
     Query(Query),
+}
+
+/// The result of a transaction.
+pub(crate) struct Committed {
+    /// One reply for each job, or `None` if its caller gave up first.
+    pub(crate) replies: Vec<Option<Reply<Answer>>>,
+    /// The number of rows that the transaction added to the table.
+    pub(crate) new_rows: usize,
 }
 
 /// A request with its means of reply. `W` is its work.
@@ -131,6 +145,8 @@ pub(crate) struct Status {
     fate: Mutex<Fate>,
     /// Whether an earlier attempt may have been applied.
     is_repeated: AtomicBool,
+    /// Whether the request was claimed for a single statement, which the server has not yet answered.
+    is_unanswered: AtomicBool,
 }
 
 impl Status {
@@ -141,6 +157,7 @@ impl Status {
 
     /// Undoes the claim of a request that certainly had no effect.
     pub(crate) fn unclaim(&self) {
+        self.set_unanswered(false);
         self.advance(&[(Fate::Claimed, Fate::Waiting), (Fate::TooLate, Fate::Withdrawn)]);
     }
 
@@ -152,6 +169,14 @@ impl Status {
 
     fn is_repeated(&self) -> bool {
         self.is_repeated.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_unanswered(&self, is_unanswered: bool) {
+        self.is_unanswered.store(is_unanswered, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_unanswered(&self) -> bool {
+        self.is_unanswered.load(Ordering::SeqCst)
     }
 
     /// Returns `true` if the request will not be applied from now on.

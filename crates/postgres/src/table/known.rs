@@ -16,20 +16,15 @@ const MAX_RECORD_BYTES: usize = 2_048;
 pub(crate) struct KnownRows(HashMap<LockName, Known>);
 
 enum Known {
-    /// A row without waiters.
-    Quiet { record: Vec<u8>, version: Vec<u8> },
+    /// The record of a row without waiters.
+    Quiet(Vec<u8>),
     /// The waiters without notifications.
     Polled(Vec<Token>),
 }
 
 impl KnownRows {
-    /// Remembers `rows`, whose `changes` were written. `written` has each name's new version.
-    pub(crate) fn update(
-        &mut self,
-        rows: &Rows,
-        changes: &Changes,
-        written: &HashMap<&[u8], &[u8]>,
-    ) {
+    /// Remembers `rows`, whose `changes` were written.
+    pub(crate) fn update(&mut self, rows: &Rows, changes: &Changes) {
         if self.0.len() >= MAX_NAMES {
             self.0.clear();
         }
@@ -41,12 +36,11 @@ impl KnownRows {
                 Some(Some(changed)) => changed,
                 _ => &row.record,
             };
-            let version = written.get(name.as_bytes()).copied().unwrap_or(&row.version);
 
-            let has_stored_queue = !row.queue.is_empty() && !written.contains_key(name.as_bytes());
+            let has_stored_queue = !row.queue.is_empty() && !records.contains_key(name.as_bytes());
             let is_quiet = rows.table.waiting(name) == 0 && !has_stored_queue && !row.is_foreign;
             let known = if is_quiet && record.len() <= MAX_RECORD_BYTES {
-                Known::Quiet { record: record.clone(), version: version.to_vec() }
+                Known::Quiet(record.clone())
             } else {
                 let polling = rows.table.wait_queue(name).filter(|entry| entry.listener.is_none());
                 Known::Polled(polling.map(|entry| entry.token).collect())
@@ -55,16 +49,14 @@ impl KnownRows {
         }
     }
 
-    /// Loads the row of `name` into `rows` and forgets it. Returns `false` if it is unknown or had
-    /// waiters.
-    pub(crate) fn take(&mut self, name: &LockName, rows: &mut Rows) -> bool {
-        if matches!(self.0.get(name), Some(Known::Quiet { .. }))
-            && let Some(Known::Quiet { record, version }) = self.0.remove(name)
-        {
-            rows.insert(name, record, Vec::new(), version);
-            return true;
+    /// Returns the record that the row of `name` should have, which is empty for an unknown name.
+    /// Returns `None` if the row had waiters, or a record that is large or foreign.
+    pub(crate) fn predict(&self, name: &LockName) -> Option<&[u8]> {
+        match self.0.get(name) {
+            Some(Known::Quiet(record)) => Some(record),
+            Some(Known::Polled(_)) => None,
+            None => Some(&[]),
         }
-        false
     }
 
     /// Returns whether `token` was waiting for one of `names` without notifications.

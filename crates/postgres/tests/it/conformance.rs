@@ -14,12 +14,13 @@ use fencelock_store::{
     conformance::{Harness, Timing, differential},
     conformance_suite, rt,
 };
-use fencelock_testkit::Postgres;
+use fencelock_testkit::{PgBouncer, Postgres};
 use proptest::test_runner::{Config, TestCaseError, TestRunner};
 
 use crate::support::manual_store;
 
 struct Schemas {
+    pooler: Option<PgBouncer>,
     server: Arc<Postgres>,
     clock: ManualClock,
     /// The schema of the latest store.
@@ -33,11 +34,20 @@ impl Schemas {
         let mut running = RUNNING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let server = running.upgrade().unwrap_or_else(|| Arc::new(Postgres::start()));
         *running = Arc::downgrade(&server);
-        Self { server, clock: ManualClock::new(), schema: RefCell::default() }
+        Self { pooler: None, server, clock: ManualClock::new(), schema: RefCell::default() }
+    }
+
+    fn behind_pgbouncer() -> Self {
+        let direct = Self::new();
+        Self { pooler: Some(PgBouncer::start(&direct.server)), ..direct }
     }
 
     fn open(&self) -> PostgresStore {
-        manual_store(&format!("{}?schema={}", self.server.url(), self.schema.borrow()), &self.clock)
+        let url = match &self.pooler {
+            Some(pooler) => format!("{}?notify_port={}&", pooler.url(), self.server.port()),
+            None => format!("{}?", self.server.url()),
+        };
+        manual_store(&format!("{url}schema={}", self.schema.borrow()), &self.clock)
     }
 
     fn table(&self) -> String {
@@ -95,10 +105,25 @@ impl Harness for Schemas {
 
 conformance_suite!(Schemas::new(), ignored: needs_postgres);
 
+mod pooled {
+    use super::{Schemas, conformance_suite};
+
+    conformance_suite!(Schemas::behind_pgbouncer(), ignored: needs_pgbouncer);
+}
+
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn random_sequences_match_the_lock_table_needs_postgres() {
-    let harness = Schemas::new();
+    compare_with_lock_table(&Schemas::new());
+}
+
+#[test]
+#[ignore = "needs PgBouncer"]
+fn random_sequences_match_the_lock_table_needs_pgbouncer() {
+    compare_with_lock_table(&Schemas::behind_pgbouncer());
+}
+
+fn compare_with_lock_table(harness: &Schemas) {
     let store = rt::block_on(harness.fresh());
     // At random times, a sweep deletes expired queue entries, which the reference table still has.
     rt::block_on(store.create_table(Moment::NEVER)).unwrap();
@@ -108,8 +133,15 @@ fn random_sequences_match_the_lock_table_needs_postgres() {
          CREATE TRIGGER keep BEFORE DELETE ON {table} FOR EACH ROW WHEN (OLD.queue <> '')
              EXECUTE FUNCTION {schema}.keep()"
     ));
-    let run = |operations: Vec<differential::Operation>| {
-        let compared = rt::block_on(differential::run(&harness, &store, &operations));
+    let run = |mut operations: Vec<differential::Operation>| {
+        // Behind a pooler, a poll's entry lasts longer than in the table. `polls` tests that.
+        if harness.pooler.is_some() {
+            for operation in &mut operations {
+                operation.avoid_polling();
+            }
+        }
+
+        let compared = rt::block_on(differential::run(harness, &store, &operations));
         assert_eq!(compared.map_err(TestCaseError::fail)?, operations.len());
         Ok(())
     };

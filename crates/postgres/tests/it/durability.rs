@@ -12,8 +12,8 @@ use fencelock_store::{
 use fencelock_testkit::{PgBouncer, Postgres, Process, eventually};
 
 use crate::support::{
-    PATIENCE, Path, acquire, after, enqueue, inspect, name, renewal, request, soon, store, take,
-    take_by, wait_for, waiter,
+    PATIENCE, Path, acquire, after, enqueue, inspect, locking_request, name, renewal, request,
+    soon, store, take, take_by, wait_for, waiter,
 };
 
 const WAITING_COMMITS: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
@@ -227,7 +227,7 @@ async fn a_grant_whose_replica_wait_was_cancelled_is_not_trusted_needs_postgres(
 async fn one_statement_whose_replica_wait_was_cancelled_is_not_trusted_needs_postgres() {
     let (primary, replica) = synchronous_pair();
     let store = store(&primary.url());
-    for call in ["acquire", "renew", "release"] {
+    for call in ["insert", "acquire", "renew", "release"] {
         let attempt = async |number| {
             let lock = format!("{call}:{number}");
             let (token, _) = take(&store, &lock).await;
@@ -236,9 +236,11 @@ async fn one_statement_whose_replica_wait_was_cancelled_is_not_trusted_needs_pos
                 let _ = store.release(&release, soon(&store)).await.unwrap();
             }
             replica.freeze();
+            let new = request(&format!("{lock}:new"));
             let (request, renewal, by) = (request(&lock), [renewal(&lock, token)], soon(&store));
             let cancel = async {
                 match call {
+                    "insert" => cancelled(&primary, store.acquire(&new, by)).await,
                     "acquire" => cancelled(&primary, store.acquire(&request, by)).await,
                     "renew" => cancelled(&primary, store.renew(&renewal, by)).await,
                     _ => cancelled(&primary, store.release(&release, by)).await,
@@ -321,8 +323,10 @@ async fn a_frozen_server_fails_a_request_at_its_deadline_needs_postgres() {
     let store = store(&server.url());
     let _ = take(&store, "first").await;
     server.freeze();
-    let error =
-        store.acquire(&request("job"), after(Duration::from_millis(200))).await.unwrap_err();
+    let error = store
+        .acquire(&locking_request("job"), after(Duration::from_millis(200)))
+        .await
+        .unwrap_err();
     assert_eq!(error.outcome(), Outcome::NotDone);
     server.thaw();
     let _ = take(&store, "job").await;

@@ -32,6 +32,27 @@ async fn unused_names_are_deleted_and_held_ones_are_kept_needs_postgres() {
     assert!(matches!(inspect(&store, "foreign").await, Inspection::Foreign(_)));
 }
 
+/// Consecutive requests share no transaction, so single statements insert these rows.
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn rows_that_are_inserted_one_by_one_count_towards_the_sweep_needs_postgres() {
+    let names = if std::env::var_os("FENCELOCK_SOAK").is_some() { 100_000 } else { 1_500 };
+    let server = Postgres::start();
+    let clock = ManualClock::new();
+    let store = manual_store(&server.url(), &clock);
+
+    for index in 1..=names {
+        // Without a release, the transactions alone would start a sweep only every 256 names.
+        let _ = take(&store, &format!("order:{index}")).await;
+        clock.advance(Duration::from_secs(3_600));
+
+        if index % 100 == 0 {
+            let rows: u32 = server.sql("SELECT count(*) FROM fencelock_locks").parse().unwrap();
+            assert!(rows < 150, "{rows} of {index} rows remain");
+        }
+    }
+}
+
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn a_listing_pages_through_free_rows_needs_postgres() {

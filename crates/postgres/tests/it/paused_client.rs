@@ -10,8 +10,8 @@ use fencelock_store::{Store, rt};
 use fencelock_testkit::{PgBouncer, Postgres, Proxy, eventually};
 
 use crate::support::{
-    OpenTransaction, PATIENCE, after, find, inspect, relay, release, renewal, request, soon, store,
-    store_behind, take, warm_up,
+    OpenTransaction, PATIENCE, after, find, inspect, locking_request, relay, release, renewal,
+    request, soon, store, store_behind, take, warm_up,
 };
 
 /// Returns a URL whose first write of rows is held until the sender is dropped, and a receiver that
@@ -137,7 +137,7 @@ async fn assert_connection_outlasts_a_timeout(port: u16) {
     // This follows any housekeeping after the acquire.
     let _ = inspect(&store, "held").await;
     proxy.delay_replies(Duration::from_millis(1_100));
-    store.acquire(&request("new"), after(Duration::from_secs(1))).await.unwrap_err();
+    store.acquire(&locking_request("new"), after(Duration::from_secs(1))).await.unwrap_err();
     assert_eq!(release(&store, "held", holder).await, Released::Held);
     assert_eq!(proxy.connections(), 1);
 }
@@ -158,7 +158,7 @@ async fn a_client_without_replies_soon_stops_keeping_its_rows_needs_postgres() {
     let store = store_behind(&proxy);
     warm_up(&store).await;
     let _ = inspect(&store, "job").await;
-    let (before, request) = (server.log().len(), request("job"));
+    let (before, request) = (server.log().len(), locking_request("job"));
     proxy.delay_replies(PATIENCE);
     let mut call = store.acquire(&request, soon(&store));
     assert!(rt::once(std::pin::Pin::new(&mut call)).await.is_none());

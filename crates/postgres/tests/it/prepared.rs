@@ -11,7 +11,9 @@ use fencelock_core::Acquired;
 use fencelock_store::Store;
 use fencelock_testkit::{Authority, PgBouncer, Postgres, eventually};
 
-use crate::support::{PATIENCE, acquire, logged_problems, request, store, take, wait_for, warm_up};
+use crate::support::{
+    PATIENCE, acquire, locking_request, logged_problems, request, store, take, wait_for, warm_up,
+};
 
 /// Counts the executions of named statements, which the driver calls `s0`, `s1` and so on.
 fn prepared_executions(server: &Postgres) -> usize {
@@ -65,7 +67,7 @@ async fn a_direct_connection_prepares_once_it_is_busy_needs_postgres() {
         assert_eq!(prepared_executions(&server), before, "{mode}");
         warm_up(&store).await;
         let before = prepared_executions(&server);
-        let _ = take(&store, &format!("{mode}:last")).await;
+        let _ = acquire(&store, &locking_request(&format!("{mode}:last"))).await.unwrap();
         assert_eq!(prepared_executions(&server), before + 3, "{mode}");
         store.close().await;
     }

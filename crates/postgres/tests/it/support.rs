@@ -10,7 +10,7 @@ use std::{
 
 use fencelock_core::{
     AcquireRequest, Acquired, EnqueueRequest, Grant, InspectRequest, Inspection, ListenerId,
-    LockName, Moment, ReleaseRequest, Released, RenewRequest, Token, Ttl,
+    LockName, Moment, Names, ReleaseRequest, Released, RenewRequest, Token, Ttl,
 };
 use fencelock_postgres::PostgresStore;
 use fencelock_store::{Clock, ManualClock, Store, StoreError, rt};
@@ -47,6 +47,13 @@ pub(crate) fn soon(store: &PostgresStore) -> Moment {
 /// Returns a request for a ten-minute lease with a fresh token.
 pub(crate) fn request(lock: &str) -> AcquireRequest {
     AcquireRequest::new(name(lock), rt::fresh_token(), Ttl::from_millis(600_000).unwrap())
+}
+
+/// Returns a request that always takes a locking transaction, because it has a second name.
+pub(crate) fn locking_request(lock: &str) -> AcquireRequest {
+    let mut request = request(lock);
+    request.names = Names::new([name(lock), name(&format!("{lock}:second"))]).unwrap();
+    request
 }
 
 /// Returns a request that joins the queue of a busy lock.
@@ -130,9 +137,11 @@ pub(crate) async fn take_by(
 /// Runs enough transactions that a direct connection has prepared its statements.
 pub(crate) async fn warm_up(store: &PostgresStore) {
     for _ in 0..10 {
-        // A new name needs a locking transaction, and its release a single statement.
         let lock = format!("warm-up:{}", rt::fresh_listener());
         assert_eq!(release(store, &lock, take(store, &lock).await.0).await, Released::Held);
+
+        // Unlike the requests above, the release of an unknown name needs a locking transaction.
+        let _ = release(store, &format!("{lock}:unknown"), rt::fresh_token()).await;
     }
 }
 
@@ -180,6 +189,10 @@ impl OpenTransaction {
              WHERE state = 'idle in transaction' AND query LIKE '%''open''%'";
         wait_for(server, is_open, "1");
         Self(child)
+    }
+
+    pub(crate) fn commit(mut self) {
+        writeln!(self.0.stdin.as_mut().unwrap(), "COMMIT;").unwrap();
     }
 }
 

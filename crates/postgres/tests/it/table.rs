@@ -209,7 +209,16 @@ async fn a_trigger_that_drops_writes_is_an_error_needs_postgres() {
         "CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
          CREATE TRIGGER skip BEFORE UPDATE ON fencelock_locks FOR EACH ROW EXECUTE FUNCTION skip()",
     );
+    server.sql("INSERT INTO fencelock_locks (name, delete_after) VALUES ('second', 'infinity')");
     let error = acquire(&store, &request("second")).await.unwrap_err();
+    assert_eq!(error.kind(), StoreErrorKind::Protocol, "{error}");
+
+    // This transaction lets the new connection insert with a single statement.
+    assert!(matches!(acquire(&store, &request("first")).await.unwrap(), Acquired::Busy(_)));
+    server.sql(
+        "CREATE TRIGGER skip_new BEFORE INSERT ON fencelock_locks FOR EACH ROW EXECUTE FUNCTION skip()",
+    );
+    let error = acquire(&store, &request("third")).await.unwrap_err();
     assert_eq!(error.kind(), StoreErrorKind::Protocol, "{error}");
 }
 

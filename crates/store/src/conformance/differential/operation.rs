@@ -171,6 +171,14 @@ pub enum Request {
 }
 
 impl Operation {
+    /// Gives a waiter a listener, for a store that prolongs the entries of those that poll.
+    #[doc(hidden)]
+    pub fn avoid_polling(&mut self) {
+        if self.queue.entry_ms.is_some() {
+            self.queue.listener.get_or_insert(0);
+        }
+    }
+
     pub(super) fn pause(&self, exact: bool) -> Duration {
         let (millis, seconds) = PAUSES[self.pause];
         if exact { Duration::from_millis(millis) } else { Duration::from_secs(seconds) }
