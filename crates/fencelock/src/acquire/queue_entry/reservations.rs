@@ -3,7 +3,7 @@
 //! Sets that kept nothing could pass their names to each other forever. A set therefore keeps its
 //! names briefly while another set's reservation blocks it. It gives them up at once for a holder,
 //! because it would otherwise block their users for a hold of unknown length. This is rule 1 of
-//! `docs/operating/load.md`.
+//! `docs/concepts/waiting.md`.
 
 use std::time::Duration;
 
