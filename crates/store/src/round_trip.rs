@@ -1,4 +1,11 @@
 //! Estimates how long a store takes to reply, so that time limits suit a slow or distant one.
+//!
+//! Each successful request is a sample, which the client caps at five times its configured request
+//! timeout. The *typical* round trip is the shorter of the last two samples. The *shortest* is the
+//! minimum of the last four rounds. Concurrent requests count as one round, so a single stall does
+//! not raise it.
+//!
+//! One prompt reply lowers both estimates. Idle time changes neither.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},

@@ -10,6 +10,23 @@
 //! waiters and newcomers then compete in ballots. Wakeups are only hints: a timer fires when the
 //! blocking lease should expire, or at the queue heartbeat if that is sooner. A waiter that cannot
 //! subscribe polls.
+//!
+//! # Colliding ballots
+//!
+//! A *ballot* is one attempt to get the lock from a majority. A waiter that no majority has woken
+//! delays its next ballot at random, within two typical round trips. That range doubles each time,
+//! up to 16 round trips, and a wakeup by a majority resets it.
+//!
+//! # Yielding to other clients
+//!
+//! If the client's last grant of a name followed a busy reply, or others were waiting, each call
+//! for that name pauses for two to four typical round trips before its first ballot. The pause
+//! takes at most a quarter of the remaining wait, and at most one configured request timeout. A
+//! grant without contention or a cancellation during the pause ends the yielding, but idle time
+//! does not.
+//!
+//! See the tests `releasing_client_lets_the_next_waiter_go_first` and
+//! `cancelled_calls_do_not_yield_to_other_clients_of_a_quorum_forever`.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,18 @@
 //! A client's local queues: one gate for each name, and for each way of waiting for it.
+//!
+//! A *slot* lets one task of a queue wait at the store. A task can leave a *baton* to the next
+//! waiter along with its slot: either the lock, or its entry in the store's queue.
+//!
+//! # Extra slots
+//!
+//! A queue usually has 16 slots, or 4 on a quorum and 1,024 with `strict_fifo`, which can be too
+//! few while the lock has room. A call that has had no busy reply therefore adds a slot when it is
+//! granted, or when it is cancelled while it waits for the window or a reply.
+//!
+//! A queue gains at most 240 slots. Each busy reply removes one of them, and all go when the queue
+//! empties. A queue that passes one lease between its tasks always has a single slot.
+//!
+//! See the test `call_that_is_cancelled_before_its_reply_adds_a_slot`.
 
 use std::{
     collections::HashMap,

@@ -1,4 +1,8 @@
 //! The retry loop of the strategies that have no hand-offs, and the pauses between attempts.
+//!
+//! A waiter that polls a quorum and sees a split vote delays its next attempt at random, within two
+//! typical round trips. That range doubles with each split, up to 16 round trips. A busy reply that
+//! is not split resets it.
 
 use std::time::Duration;
 

@@ -5,8 +5,14 @@
 //! that is near its limit. Once most turns have been wasted for a whole timeout, new calls therefore
 //! leave the queue shortly before that timeout, if they have the wait limit of the cancelled ones.
 //!
+//! The expected timeout is the longest wait of such a call among the last four cancellations. A
+//! call leaves only once, and at most half the timeout early. If it is not cancelled, it rejoins
+//! two overruns after the timeout, which is 200 ms on a nearby store.
+//!
 //! A wrong inference makes calls fail, so any doubt ends it: a call that outlives the timeout, a
-//! prompt grant, or many timeouts without any grant.
+//! grant within an eighth of it, or 16 timeouts without any grant.
+//!
+//! See the test `call_that_outlives_an_inferred_timeout_queues_again_and_ends_the_inference`.
 
 use std::{
     collections::HashMap,

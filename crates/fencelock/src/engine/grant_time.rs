@@ -1,6 +1,24 @@
 //! Measures how long the store takes for a grant, which decides the time that a short wait gets.
 //!
 //! A grant can be much slower than other replies, because only a grant must be durable.
+//!
+//! Each acquire that is granted in its reply is a sample. A hand-off is not, because its duration
+//! depends on the previous holder. Concurrent samples count as one round. Once there are two
+//! rounds, the shortest of the last four lengthens the *overrun*, by which a call may exceed its
+//! wait limit.
+//!
+//! An attempt that its wait limit cut off can count too. Suppose that grants take 150 ms and every
+//! call waits for 1 ms. Each attempt is cut off at the overrun of 100 ms, so no grant is ever
+//! measured. The client then sends a *probe*, a release that changes nothing. If the store answers,
+//! it is slow rather than frozen, and the attempt becomes a sample. Within four such samples the
+//! overrun doubles to 200 ms, and calls succeed.
+//!
+//! Only one probe runs at a time, and slow grants add at most one configured request timeout to the
+//! overrun. One prompt grant in a reply resets the estimate. That may never happen on a contended
+//! lock, where every grant is a hand-off.
+//!
+//! See the tests `short_waits_alone_learn_that_grants_have_become_slow`,
+//! `cut_off_calls_add_at_most_a_request_timeout` and `one_prompt_grant_restores_the_limit`.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,6 +1,17 @@
 //! Finds stalled tasks in the client's [gates](super::gate).
 //!
 //! The keeper runs the checks, because the runtime of a stalled task may be blocked.
+//!
+//! While tasks wait at a gate, a check wakes each task that has a slot every 500 ms. A task that
+//! does not run loses its slot at the second check, or at the fifth if it is in a local queue and
+//! waits at the store. Running clears its count.
+//!
+//! If the stalled task never started, others behind it may have stalled too. The gate then wakes
+//! all waiters, and skips those that do not run. A skipped waiter returns to its place when it runs
+//! again. These roll calls wake at most 500 tasks per check on average.
+//!
+//! See the tests `stalled_task_keeps_its_slot_longer_than_a_holder` and
+//! `unpolled_followers_are_skipped_and_served_when_polled_again`.
 
 use std::{
     panic::{self, AssertUnwindSafe},

@@ -6,13 +6,28 @@
 //!   holds                | A: 100 | B: 101 | C: 102 | ...
 //! ```
 //!
-//! A pass needs no request: the next fencing token comes from the range reserved with the
-//! lease, and the deadline is unchanged. The number of passes and their total duration are
-//! limited so that other processes do not starve.
+//! A pass needs no request: the next fencing token comes from the range reserved with the lease,
+//! and the deadline is unchanged. One task's time as the holder is its *tenure*.
 //!
-//! Unused tokens push the sequence ahead of the clock, so a range shrinks to fit the previous
-//! turn's usage. Without notifications, a client learns of other waiters only when it renews, so
-//! its turn can last until then.
+//! # The length of a turn
+//!
+//! Each lease starts a new *turn*, which is limited so that other clients do not starve. Passing
+//! stops after 32 passes or 20 ms if the store has reported another waiter, and always after half
+//! the TTL. Without notifications, a client learns of other waiters only when it renews, so its
+//! turn can last until then.
+//!
+//! # The range of fencing tokens
+//!
+//! A range has 64 to 4,096 tokens. When half are used, a renewal reserves a range twice as large.
+//! If they run out, the local queue doubles the range of its next lease.
+//!
+//! Unused tokens push the sequence ahead of the clock, so the next lease's range is cut to twice
+//! this lease's passes, rounded up to a power of two. An empty local queue forgets its range.
+//!
+//! See the tests `passes_need_no_requests_and_yield_to_other_clients`,
+//! `range_of_tokens_doubles_to_its_limit_during_a_lease`,
+//! `next_lease_gets_a_larger_range_after_the_tokens_ran_out` and
+//! `unused_tokens_do_not_add_up_ahead_of_the_clock`.
 
 use std::{sync::atomic::Ordering, time::Duration};
 

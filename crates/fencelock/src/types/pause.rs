@@ -1,4 +1,7 @@
 //! The pauses of a call that repeats a failed request.
+//!
+//! A call pauses for 3 ms times the square of its consecutive transient errors, less a random part.
+//! The pause is at most 2 s, and shorter near the wait limit. A busy reply resets the count.
 
 use std::time::Duration;
 

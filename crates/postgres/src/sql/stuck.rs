@@ -1,4 +1,10 @@
 //! Tracks rows that another transaction has kept locked for too long, so that batches avoid them.
+//!
+//! A row is stuck once a statement has waited 400 ms for it. Requests for that row then wait, each
+//! until its own deadline, while batches go on without them. The row is forgotten when the
+//! transaction that locked it ends.
+//!
+//! See the test `a_stuck_row_does_not_fail_the_other_renewals_of_its_batch_needs_postgres`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

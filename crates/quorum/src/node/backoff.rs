@@ -3,6 +3,9 @@
 //! A node that is down collects one pending release per lease, and independent retries would swamp
 //! a busy client. They therefore run one at a time, with a growing pause, until the node replies.
 //! Even then only a few run at once, or their backlog would make the node time out again.
+//!
+//! The pause doubles with each failed release, from 20 ms to 500 ms, less a random part. A reply to
+//! a retry resets it.
 
 use std::{
     sync::{Mutex, MutexGuard},

@@ -1,4 +1,14 @@
 //! The timeout for one request to one node, which grows while a majority needs longer.
+//!
+//! It is three times the longer of a majority's last two reply times, and doubles when no majority
+//! replies in time. It stays between one and 16 times `node_timeout`, and the caller's deadline
+//! also applies. Two prompt rounds restore the configured value.
+//!
+//! Acquires have a second such timeout, which only prompt grants lower, because fast refusals would
+//! otherwise hide slow grants.
+//!
+//! See the tests `release_adapts_to_a_quorum_that_has_become_slow` and
+//! `fast_refusals_do_not_hide_slow_grants`.
 
 use std::time::Duration;
 

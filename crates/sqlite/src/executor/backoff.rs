@@ -1,4 +1,9 @@
 //! Backs off while the file is busy, without blocking a thread.
+//!
+//! Attempts come in bursts, and the pause between bursts doubles from 0.1 ms. It is at most 5 ms,
+//! or 2 ms for a holder's request and 1 ms for a renewal. A request that succeeds resets it.
+//!
+//! See the test `busy_file_is_retried_until_the_deadline`.
 
 use std::time::Duration;
 

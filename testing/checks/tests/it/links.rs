@@ -9,15 +9,23 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the root exists")
 }
 
-/// Returns the repository paths that ARCHITECTURE.md names in backquotes.
+/// Returns the repository paths that ARCHITECTURE.md names in backquotes. The path of a Rust file
+/// may also start in the library's source folder.
 fn architecture_paths() -> Vec<String> {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("it exists");
     let quoted = text.split('`').skip(1).step_by(2);
     let starts = ["crates/", "testing/", "bench/", "docs/", ".ci/"];
-    quoted
-        .filter(|word| starts.iter().any(|start| word.starts_with(start)))
-        .map(|word| word.trim_end_matches('/').to_owned())
-        .collect()
+
+    let mut paths = Vec::new();
+    for word in quoted {
+        let is_rust_file = Path::new(word).extension().is_some_and(|extension| extension == "rs");
+        if starts.iter().any(|start| word.starts_with(start)) {
+            paths.push(word.trim_end_matches('/').to_owned());
+        } else if is_rust_file {
+            paths.push(format!("crates/fencelock/src/{word}"));
+        }
+    }
+    paths
 }
 
 #[test]

@@ -3,6 +3,12 @@
 //! A release leaves the lock free for a barging waiter and notifies it. Under contention, that race
 //! costs a round trip and a request more than a hand-off. A client that finds a name contended
 //! therefore queues like any other, and barges only when the lock has room for it.
+//!
+//! A name counts as contended when a barging waiter loses a race, is queued for a hand-off, or is
+//! granted while others wait. That lasts for as long as those events recur. It ends 2 s after the
+//! last one, or when a barging request for a shared lock is granted.
+//!
+//! See the test `waiter_gets_hand_offs_from_a_lost_race_until_the_contention_ends`.
 
 use std::time::Duration;
 

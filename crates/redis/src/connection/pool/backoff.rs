@@ -1,4 +1,7 @@
 //! Tracks the current connection attempt and the backoff after failed ones.
+//!
+//! Each attempt that fails or finds a replica doubles the pause before the next, from 10 ms to 400
+//! ms, less a random part. A connection to a primary resets it.
 
 use std::{sync::Arc, time::Duration};
 
