@@ -251,6 +251,29 @@ impl Election {
     /// }).await?;
     /// # Ok(()) }
     /// ```
+    ///
+    /// In a spawned task, the closure owns what it uses:
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), fencelock::Error> {
+    /// # let locks = fencelock::connect("memory:").await?;
+    /// use std::ops::ControlFlow;
+    ///
+    /// use fencelock::election::Leading;
+    ///
+    /// # let shutdown = tokio::time::sleep(std::time::Duration::from_millis(50));
+    /// let election = locks.election("scheduler");
+    /// let queue = String::from("jobs");
+    /// let work = async move |leading: Leading| {
+    ///     println!("scheduling {queue} in term {:?}", leading.term());
+    ///     leading.revoked().await;
+    ///     ControlFlow::<()>::Continue(())
+    /// };
+    /// let candidate = async move { election.lead_until(shutdown, "node-1", work).await };
+    /// tokio::spawn(candidate).await.unwrap()?;
+    /// # Ok(()) }
+    /// ```
     pub async fn lead_until<T>(
         &self,
         shutdown: impl Future,
@@ -263,6 +286,9 @@ impl Election {
     /// Returns a stream of leader changes, starting with the current state.
     ///
     /// Any client can observe, and observing writes nothing. See [`Observation`].
+    ///
+    /// The stream polls, so it can be stale or miss a short term. Use it for routing, and never to
+    /// authorise writes.
     ///
     /// # Examples
     ///
