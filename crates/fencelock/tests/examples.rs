@@ -26,6 +26,8 @@ mod cron_example;
 mod election_example;
 #[path = "../examples/guard.rs"]
 mod guard_example;
+#[path = "../examples/handler.rs"]
+mod handler_example;
 #[path = "../examples/metrics.rs"]
 mod metrics_example;
 #[path = "../examples/otel.rs"]
@@ -36,6 +38,8 @@ mod quorum_example;
 mod redlock_example;
 #[path = "../examples/scoped.rs"]
 mod scoped_example;
+#[path = "../examples/single_flight.rs"]
+mod single_flight_example;
 #[path = "../examples/tower.rs"]
 mod tower_example;
 
@@ -71,6 +75,16 @@ async fn tower_example_runs() {
     tower_example::example(&store).await.expect("the example succeeds");
     let server = RedisServer::start();
     tower_example::example(&server.url()).await.expect("the example succeeds");
+}
+
+#[tokio::test]
+async fn handler_example_runs() {
+    handler_example::example("memory:").await.expect("the example succeeds");
+}
+
+#[tokio::test]
+async fn single_flight_example_runs() {
+    single_flight_example::example("memory:").await.expect("the example succeeds");
 }
 
 #[tokio::test]
