@@ -11,6 +11,10 @@ const EXAMPLE_URL: &str = r#"let url = "redis://localhost/";"#;
 const TEST_URL: &str =
     "let server = fencelock_testkit::RedisServer::start(); let url = server.url();";
 
+/// An example with this call leaves no file in the source tree.
+const EXAMPLE_DATABASE: &str = r#"Connection::open("accounts.db")"#;
+const TEST_DATABASE: &str = "Connection::open_in_memory()";
+
 fn include_pages(path: &Path, modules: &mut impl Write) -> io::Result<()> {
     if path.is_dir() {
         for entry in fs::read_dir(path)? {
@@ -21,7 +25,9 @@ fn include_pages(path: &Path, modules: &mut impl Write) -> io::Result<()> {
     {
         let name = path.to_string_lossy().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
         let name = name.trim_matches('_').to_lowercase();
-        let page = fs::read_to_string(path)?.replace(EXAMPLE_URL, TEST_URL);
+        let page = fs::read_to_string(path)?
+            .replace(EXAMPLE_URL, TEST_URL)
+            .replace(EXAMPLE_DATABASE, TEST_DATABASE);
         writeln!(modules, "#[doc = {page:?}] mod {name} {{}}")?;
     }
     Ok(())

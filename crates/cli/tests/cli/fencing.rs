@@ -16,9 +16,11 @@ const PLACEHOLDER: &str = "-- Protected reads and writes go here.";
 const WITHDRAW: &str =
     "SELECT balance FROM account \\gset\nUPDATE account SET balance = :balance - 30;";
 
-/// Returns one of the blocks in `language` on the page about fencing.
-fn block(language: &str, index: usize) -> &'static str {
-    let page = include_str!("../../../../docs/concepts/fencing.md");
+const FENCING_PAGE: &str = include_str!("../../../../docs/concepts/fencing.md");
+const SHELL_GUIDE: &str = include_str!("../../../../docs/guide/shell.md");
+
+/// Returns one of the blocks in `language` on `page`.
+fn block(page: &'static str, language: &str, index: usize) -> &'static str {
     let rest = page.split(&format!("```{language}\n")).nth(index + 1).unwrap();
     rest.split_once("```").unwrap().0
 }
@@ -64,11 +66,12 @@ impl Bank {
              CREATE TABLE account AS SELECT 100 AS balance",
         );
 
-        let script = block("sql", 0).replace(PLACEHOLDER, WITHDRAW);
+        let script = block(FENCING_PAGE, "sql", 0).replace(PLACEHOLDER, WITHDRAW);
         let insert = &script[script.find("INSERT").unwrap()..script.find("SELECT :ROW").unwrap()];
 
         let first = fixture.write("first.sql", &script);
-        let later = fixture.write("later.sql", &script.replace(insert, block("sql", 1)));
+        let later =
+            fixture.write("later.sql", &script.replace(insert, block(FENCING_PAGE, "sql", 1)));
         Self { server, first, later }
     }
 

@@ -1,4 +1,6 @@
-//! Runs the shell examples of the README and of `docs/guide/getting-started.md`.
+//! Runs the shell examples of the README, Getting started and the shell guide.
+//!
+//! `testing/hosts/run` follows the steps for Rust, and the module `fencing` runs the fenced job.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -19,7 +21,7 @@ fn run_examples(page: &str) {
         if line.starts_with("export FENCELOCK_STORE=redis://") {
             fixture = fixture.set("FENCELOCK_STORE", &format!("{}?{PATIENT}", server.url()));
         }
-        let line = line.replace("cargo run --", "fencelock").replace("sleep ", "true ");
+        let line = line.replace("sleep ", "true ");
         if !line.starts_with("fencelock ") {
             continue;
         }
@@ -47,4 +49,10 @@ fn readme_commands_run() {
 #[test]
 fn getting_started_commands_run() {
     run_examples(include_str!("../../../../docs/guide/getting-started.md"));
+}
+
+#[test]
+fn shell_guide_election_and_sharing_commands_run() {
+    let guide = include_str!("../../../../docs/guide/shell.md");
+    run_examples(guide.split_once("## Leader election").unwrap().1);
 }

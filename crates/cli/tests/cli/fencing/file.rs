@@ -2,16 +2,20 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
-use fencelock_testkit::Process;
+use fencelock_testkit::{Process, RedisServer};
 
-use super::{assert_recovers_from_a_future_token, block, remedy};
-use crate::support::{Fixture, finish, wait_for_stderr};
+use super::{SHELL_GUIDE, assert_recovers_from_a_future_token, block, remedy};
+use crate::support::{Fixture, PATIENT, default_signals, finish, wait_for_stderr};
 
 /// Adds one to the report. After reading it, waits while the file `$GATE` exists.
 const UPDATE: &str = r#"#!/bin/sh
 read -r count; echo paused >&2
 while [ -e "$GATE" ]; do sleep 0.02; done
 echo $((count + 1))"#;
+
+fn publish_script() -> &'static str {
+    block(SHELL_GUIDE, "sh", 0)
+}
 
 fn publisher(script: &str) -> Fixture {
     let fixture = Fixture::new();
@@ -48,21 +52,39 @@ const OLD: u64 = 1_800_000_000_000_001;
 const NEW: u64 = OLD + 1;
 
 #[test]
+fn documented_steps_publish_with_the_lock_on_redis() {
+    let server = RedisServer::start();
+    let fixture = Fixture::new();
+    fixture.write("publish.sh", publish_script());
+
+    let session = block(SHELL_GUIDE, "console", 0)
+        .replace("$ fencelock", concat!("$ '", env!("CARGO_BIN_EXE_fencelock"), "'"))
+        .replace("redis://localhost/", &format!("'{}?{PATIENT}'", server.url()));
+    for line in session.lines().filter_map(|line| line.strip_prefix("$ ")) {
+        let mut shell = default_signals::command("sh");
+        fixture.prepare(shell.args(["-c", line]));
+        let ended = finish(&mut Process::spawn(shell));
+        assert_eq!(ended.code, 0, "{line}: {ended:?}");
+    }
+    assert_eq!(fixture.read("report"), "1\n");
+}
+
+#[test]
 fn only_one_of_two_holders_publishes() {
     for (tokens, codes) in [([OLD, NEW], [3, 0]), ([NEW, OLD], [0, 3]), ([NEW, NEW], [0, 3])] {
-        assert_eq!(overlap(block("sh", 0), tokens), (codes, "1\n".to_owned()), "{tokens:?}");
+        assert_eq!(overlap(publish_script(), tokens), (codes, "1\n".to_owned()), "{tokens:?}");
     }
 }
 
 #[test]
 fn update_is_lost_without_the_later_check() {
-    let script = block("sh", 0).replace(r#"-eq "$token""#, "-gt 0");
+    let script = publish_script().replace(r#"-eq "$token""#, "-gt 0");
     assert_eq!(overlap(&script, [OLD, NEW]), ([0, 0], "1\n".to_owned()));
 }
 
 #[test]
 fn script_without_its_first_operation_is_refused() {
-    let mut paragraphs: Vec<_> = block("sh", 0).split("\n\n").collect();
+    let mut paragraphs: Vec<_> = publish_script().split("\n\n").collect();
     paragraphs.retain(|text| !text.contains("The first operation"));
     let fixture = publisher(&paragraphs.join("\n"));
 
@@ -73,7 +95,7 @@ fn script_without_its_first_operation_is_refused() {
 
 #[test]
 fn runbook_recovers_from_a_future_token() {
-    let fixture = publisher(block("sh", 0));
+    let fixture = publisher(publish_script());
     assert_recovers_from_a_future_token("sh publish.sh", &fixture, || {
         assert_eq!(fixture.run(["run", "repair", "-c", remedy("rm report")]).code, 0);
     });
