@@ -9,7 +9,7 @@
 //! A lease is held while more than half of *all* nodes hold it. Its validity is measured from
 //! before the first request was sent. Any two majorities share a node, and a node grants a lock to
 //! one holder at a time, so a minority of nodes may be down or slow. A node that loses a lease and
-//! grants the lock again can break mutual exclusion; `SAFETY.md` describes when.
+//! grants the lock again can break mutual exclusion; `docs/reference/faults.md` describes when.
 //!
 //! Each node is a [`Store`](fencelock_store::Store), and so is [`QuorumStore`].
 //!

@@ -55,7 +55,8 @@ fn campaign(options: &Options) -> ExitCode {
     let reject = |message| Options::command().error(ErrorKind::InvalidValue, message).exit();
     if scenarios.is_empty() {
         reject(
-            "this selects nothing: SAFETY.md lists each fault's stores, and only Redis has dialects",
+            "this selects nothing: docs/reference/faults.md lists each fault's stores, and only \
+             Redis has dialects",
         );
     }
     let is_required = !options.store.is_empty() || std::env::var("CI").is_ok_and(|it| it == "true");
@@ -219,7 +220,7 @@ fn describe_findings(findings: &[Finding]) -> Vec<String> {
         }
     }
     if !admissions.is_empty() {
-        lines.push(format!("admitted by SAFETY.md: {}", admissions.join(", ")));
+        lines.push(format!("admitted by the fault tables: {}", admissions.join(", ")));
     }
     lines
 }

@@ -1,4 +1,5 @@
-//! The stores, dialects and faults, and what SAFETY.md promises for each combination.
+//! The stores, dialects and faults, and what `docs/reference/faults.md` promises for each
+//! combination.
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
@@ -128,7 +129,7 @@ pub enum Fault {
     Upgrade,
 }
 
-/// The worst effect that SAFETY.md admits for a fault. Each level includes those before it.
+/// The worst effect that the fault tables admit. Each level includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Effect {
     /// Commands run to completion.

@@ -43,6 +43,43 @@
 //!
 //! # Examples
 //!
+//! A withdrawal from a row that has a token column:
+//!
+//! ```
+//! use rusqlite::{Connection, OptionalExtension};
+//!
+//! /// Returns `false` if the token was refused or the account does not exist.
+//! fn withdraw(database: &Connection, account: i64, token: i64) -> rusqlite::Result<bool> {
+//!     let first = "UPDATE accounts SET fence = $1 WHERE id = $2 AND fence < $1 RETURNING balance";
+//!     let balance = database.query_one(first, (token, account), |row| row.get::<_, i64>(0));
+//!     let Some(balance) = balance.optional()? else {
+//!         return Ok(false);
+//!     };
+//!
+//!     let later = "UPDATE accounts SET balance = $1 WHERE id = $2 AND fence = $3";
+//!     Ok(database.execute(later, (balance - 30, account, token))? == 1)
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let database = Connection::open_in_memory()?;
+//! database.execute_batch(
+//!     "CREATE TABLE accounts
+//!          (id BIGINT PRIMARY KEY, balance BIGINT, fence BIGINT NOT NULL DEFAULT 0);
+//!      INSERT INTO accounts (id, balance) VALUES (42, 100);",
+//! )?;
+//! let locks = fencelock::connect("memory:").await?;
+//!
+//! let guard = locks.mutex("account:42").require_fencing().lock().await?;
+//! let token = i64::from(guard.fencing_token().expect("fencing is required"));
+//! assert!(withdraw(&database, 42, token)?);
+//! assert!(!withdraw(&database, 42, token)?); // A second holder of this token is refused.
+//! guard.release().await;
+//! # Ok(()) }
+//! ```
+//!
+//! Transactions that keep their token in a table of its own:
+//!
 //! ```
 //! use fencelock::{FencingToken, fenced::sql};
 //!

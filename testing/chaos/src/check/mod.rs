@@ -58,7 +58,7 @@ pub(crate) enum Rule {
 #[derive(Debug)]
 pub(crate) struct Finding {
     pub(crate) rule: Rule,
-    /// Whether SAFETY.md admits this. If not, it is a violation.
+    /// Whether the fault tables admit this. If not, it is a violation.
     pub(crate) admitted: bool,
     pub(crate) detail: String,
 }
