@@ -294,9 +294,8 @@ pub(crate) struct Acquire {
 
 /// Extend a lock taken with `acquire`
 ///
-/// The lock is held for at least --ttl from now; a renewal never shortens it. The store does not
-/// record the original TTL, so pass --ttl again. Exits with 79 if the token no longer holds the
-/// lock.
+/// The lock is held for at least --ttl from now; a renewal never shortens it. Without --ttl, it
+/// uses the default and not the original TTL. Exits with 79 if the token no longer holds the lock.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   FENCELOCK_TOKEN=$token fencelock renew nightly --ttl 10m

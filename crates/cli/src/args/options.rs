@@ -85,9 +85,10 @@ pub(crate) struct OutageArgs {
 pub(crate) struct SignalArgs {
     /// Signal the `group` (default) or `command`
     ///
-    /// `group` forwards signals to the command's process group, and a second TERM kills it.
-    /// `command` suits a server that manages its own workers: signals go to COMMAND alone, and HUP,
-    /// USR1 and USR2 are ignored while waiting. A lost lock stops every process in either case.
+    /// `group` forwards signals to the command's process group, and TERM or INT after a TERM kills
+    /// it. `command` suits a server that manages its own workers: signals go to COMMAND alone, and
+    /// HUP, USR1 and USR2 are ignored while waiting. A lost lock stops every process in either
+    /// case.
     #[arg(long, value_name = "TARGET")]
     pub(super) forward_to: Option<String>,
 }

@@ -70,7 +70,7 @@ fn report(context: &Context, names: &Names, left: Duration, store: &str) {
     if context.settings.ttl.is_some() {
         context.console.detail(|| format!("renewed {what}: {left} left [{store}]"));
     } else {
-        // The store does not record the original TTL, so a long lease could end unexpectedly.
+        // The default may be below the original TTL, so a long lease could end unexpectedly.
         context.console.notice(&format!(
             "renewed {what}: {left} left [{store}]; without --ttl, renewal uses the default \
              of {}, not the original TTL",
