@@ -47,7 +47,7 @@ def connect(
 
     Args:
         url: The store, such as `redis://host/` or `sqlite:locks.db`. A list of URLs forms a quorum.
-        dialect: The format of Redis keys. `redis-py` shares locks with redis-py's `Lock`.
+        dialect: The format of Redis keys. `redis-py` shares locks with `redis.lock.Lock`.
         key_prefix: The prefix of Redis keys, if it is not the dialect's.
         password: The store's password, to keep it out of the URL, or a function that returns the
             current one, such as an IAM or Entra token. The user stays in the URL. On a quorum, it
@@ -70,6 +70,11 @@ def connect(
     If the function keeps failing before its first result, calls raise `Unavailable` with
     its exception's text, which therefore must not contain a secret. Give the function a timeout:
     if no thread can start, as during the exit of Python 3.12, a waiting call runs it to its end.
+
+    The password function must be synchronous. It runs even while the program is idle, so a fork can
+    interrupt it. If it uses a lock or an SDK's client, replace that in the child with
+    `os.register_at_fork(after_in_child=...)`. Otherwise the function can hang in the child, whose
+    calls then raise `Unavailable`.
 
     Raises:
         TypeError, ValueError: An argument is invalid.
@@ -115,8 +120,25 @@ def _client(settings: Settings) -> Client:
 class Client(_native.Client):
     """A handle to a lock store. Create one with `connect`.
 
+    - `Client.lock` and `Client.lock_all` return a mutex on one name, or on several at once.
+    - `Client.rwlock` and `Client.semaphore` return locks that several holders can share.
+    - `Client.locked` makes a function or coroutine run under a mutex.
+    - `Client.inspect` and `Client.details` describe a lock's holders and waiters.
+
     Threads, event loops and child processes can share a client. A forked child, or a process that
     unpickles it, opens connections of its own. A pickle includes the password or its function.
+    Each unpickled client has its own connection, so passing one to every Dask task can fill a
+    PostgreSQL server. Create the client in a module that the workers import instead.
+
+    After a fork, an inherited guard stays the parent's: in the child, `Guard.check` raises `Lost`
+    and a release does nothing. A `memory:` store is never shared. Python warns about threads if you
+    fork after using a client. The package's own threads are safe, unless one is running your
+    password function, as `connect` describes.
+
+    Under gevent, other greenlets run during a wait, with or without monkey patching. eventlet is
+    not supported, and only one interpreter of a process can import the package.
+
+    Using the client in `with` or `async with` closes it at the end of the block.
     """
 
     def __new__(cls, settings: Settings | None = None, *_: object, **__: object) -> Self:
@@ -157,9 +179,10 @@ class Client(_native.Client):
             max_hold: Ends the lock this long after the grant, even if the holder has hung.
             progress_within: Renews the lock only while the holder calls `Guard.report_progress`
                 at least this often. The grant counts as the first report. Renewal pauses when a
-                report is overdue, and resumes if one arrives before the lock expires. Otherwise
-                the lock is lost with the reason `no_progress`, at most this long plus the TTL
-                after the last report. Choose a time that covers the work's slowest step.
+                report is overdue, and resumes if one arrives while there is still time for a
+                renewal, so a report just before the lock expires is too late. Otherwise the lock
+                is lost with the reason `no_progress`, at most this long plus the TTL after the
+                last report. Choose a time that covers the work's slowest step.
             metadata: Text that describes the holder, which `inspect` returns.
             floor: The highest fencing token that the resource has seen. The grant's token is
                 higher, even on a store that is new or has lost its data.

@@ -11,7 +11,11 @@ if TYPE_CHECKING:
 
 
 class Error(Exception):
-    """The base class of Fencelock's exceptions."""
+    """The base class of Fencelock's exceptions.
+
+    An invalid argument raises `TypeError` or `ValueError` instead. Warnings go to the `fencelock`
+    logger, from a background thread if necessary.
+    """
 
 
 class Busy(Error):
@@ -31,7 +35,20 @@ class Lost(Error):
     """The lock is no longer held, so another holder may have run at the same time."""
 
     reason: str = "unknown"
-    """The cause, such as `expired`, `taken`, `max_hold`, `no_progress` or `closed`."""
+    """The cause of the loss. Later versions may add others to this list.
+
+    - `expired`: No renewal succeeded in time, as during an outage or a pause of the process.
+    - `disappeared`: The store has no record of the lock, as after an eviction or a restart.
+    - `expired_at_store`: The store reports that the lock expired or was released by force.
+    - `taken`: Another holder acquired the lock.
+    - `released`: The lock has been released, by this guard or with its lease token.
+    - `foreign`: The lock's key was overwritten with unrelated data.
+    - `clock_step`: The store's clock stepped forward past the end of the lease.
+    - `max_hold`: The lock was held for the whole of its `max_hold`.
+    - `no_progress`: The holder did not report progress as often as `progress_within` requires.
+    - `closed`: The client was closed.
+    - `forked`: This process is a forked child, and the lock belongs to its parent.
+    """
 
 
 class AlreadyHeld(Error):
@@ -47,7 +64,10 @@ class Denied(Error):
 
 
 class Unsupported(Error, ValueError):
-    """The store or dialect does not support this kind of lock or option."""
+    """The store or dialect does not support this kind of lock or option.
+
+    This is also a `ValueError`.
+    """
 
 
 class Closed(Error):

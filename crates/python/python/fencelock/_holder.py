@@ -25,9 +25,11 @@ class Holder:
     waiting: int
     """The length of the store's queue. One entry can stand for all waiters of a process."""
     holders: int
+    """The number of holders that share the lock."""
     used: int | None
     """The number of a semaphore's permits that are held."""
     limit: int | None
+    """A semaphore's total number of permits."""
     permits: int | None = None
     """The number of a semaphore's permits that this holder has."""
     is_revoked: bool = False

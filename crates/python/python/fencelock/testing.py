@@ -24,6 +24,7 @@ class TestStore:
     """An in-memory store whose clients compete as separate processes would.
 
     Its methods return at once, so they also suit asyncio tests. Leases follow the real clock.
+    Use `patch`, `hold` and `outage` in a `with` statement.
 
     It differs from a real store in these ways:
 

@@ -1,0 +1,36 @@
+"""Compares the generated API reference with the built package."""
+
+import inspect
+from pathlib import Path
+
+import griffe
+import pytest
+
+import fencelock
+import reference
+from examples import ROOT
+
+PACKAGE = Path(fencelock.__file__).parent
+PAGE = (ROOT / "docs/reference/python.md").read_text(encoding="utf-8")
+
+
+def test_page_is_current() -> None:
+    generated = reference.render(PACKAGE)
+
+    assert PAGE.splitlines() == generated.splitlines(), "run `testing/python reference`"
+
+
+def test_page_has_every_public_name() -> None:
+    public = {*fencelock.__all__, *(f"testing.{name}" for name in fencelock.testing.__all__)}
+
+    assert set(reference.NAMES) == public - {"__version__"}
+
+
+@pytest.mark.parametrize("kind", [fencelock.Client, fencelock.Lock, fencelock.Guard])
+def test_page_has_every_member_with_the_text_that_help_shows(kind: type) -> None:
+    documented = griffe.load(PACKAGE, allow_inspection=False)[kind.__name__]
+
+    for name, member in inspect.getmembers(kind):
+        if not name.startswith("_"):
+            assert f"# `{kind.__name__}.{name}`" in PAGE
+            assert documented[name].docstring.value.split() == member.__doc__.split(), name
