@@ -14,9 +14,10 @@ from support import LIMIT, TESTS, started
 
 ROOT = TESTS.parents[2]
 PAGES = [
-    "docs/guide/getting-started.md",
     "docs/guide/python.md",
+    "docs/guide/python-recipes.md",
     "docs/guide/testing.md",
+    "docs/migrating/python.md",
     "README.md",
     "crates/python/README.md",
 ]

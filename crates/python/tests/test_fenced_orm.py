@@ -37,11 +37,9 @@ class Shop:
         self.path = path
 
         if framework == "django":
-            self.header = example_with("from django.db")
-            self.source = example_with("status=409")
+            self.source = example_with("from django.db")
         else:
-            self.header = example_with("FastAPI()") + example_with("create_engine")
-            self.source = example_with("populate_existing")
+            self.source = example_with("FastAPI()") + example_with("create_engine")
 
     def read(self, column: str) -> int:
         [(value,)] = self.db.execute(f"SELECT {column} FROM shop_account")
@@ -83,7 +81,7 @@ class Shop:
         self._run(store, call, **names)
 
     def _run(self, store: Redis, call: Callable[[Scope], object], **names: object) -> None:
-        source = re.sub(r"from \S+ import Account\n", "", self.header) + self.source
+        source = re.sub(r"from \S+ import Account\n", "", self.source)
         source = replace_once(source, "redis://localhost/", store.url)
         # With this TTL, no renewal tells a holder that the store has forgotten its lock.
         source = source.replace("wait=5, max_hold=30", f"wait={LIMIT}, ttl={LONG_TTL}")

@@ -86,8 +86,15 @@ def insert_line(source: str, before: str, line: str) -> str:
 
 
 def view_with(text: str) -> str:
-    """Returns a fenced recipe without its job, which `test_fenced_orm` runs."""
+    """Returns a recipe without its job, which `test_fenced_orm` runs."""
     view, _ = example_with(text).split("def bill")
+    return view
+
+
+def without_fencing(view: str) -> str:
+    """Removes the conditional `UPDATE`, to show what the lock and its check achieve alone."""
+    view, count = re.subn(r"if not .*fence.*:", "if False:", view)
+    assert count == 1
     return view
 
 
@@ -126,16 +133,14 @@ class Project:
 
     def source(self, *, is_fenced: bool) -> str:
         if self.framework == "fastapi":
-            source = example_with("FastAPI()") + example_with("create_engine")
-            if is_fenced:
-                source = source.partition("@app.post")[0] + view_with("populate_existing")
+            source = example_with("FastAPI()") + view_with("create_engine")
             address = "///postgres?user={user}&host={host}".format(**self.database)
             source = replace_once(source, "//localhost/shop", address)
         else:
-            views = example_with("from django.db")
-            if is_fenced:
-                views = views.partition("@transaction")[0] + view_with("fence__lt")
-            source = DJANGO_PROJECT.format(views=views, **self.database)
+            source = DJANGO_PROJECT.format(views=view_with("from django.db"), **self.database)
+
+        if not is_fenced:
+            source = without_fencing(source)
 
         # With this TTL, no renewal tells a holder that the store has forgotten its lock.
         options = f"wait={LIMIT}, ttl={LONG_TTL}, max_hold={LONG_TTL}"
