@@ -37,7 +37,18 @@ use crate::{
 /// Leases use the machine's monotonic clock, which stops during suspend for holders and waiters
 /// alike. A reboot does not end a lease early: a lease from an earlier boot lasts until its
 /// wall-clock expiry. A power failure can lose recent commits, including leases not bound to a
-/// process, unless the store uses [`Durability::Power`](crate::Durability).
+/// process, unless the store uses [`Durability::Power`](crate::Durability), which syncs every
+/// commit. The default is WAL mode with `synchronous=NORMAL`. Fencing tokens and retention use the
+/// wall clock.
+///
+/// Each write is one transaction, and inspection takes no write lock. If the file is busy, a
+/// request retries until its deadline. Renewals and releases overtake a client's waiting acquires,
+/// but have no strict priority between processes.
+///
+/// A lease bound to processes ends once they have all exited. Only a client in the same boot, time
+/// namespace and PID namespace makes that decision. Zombies count as exited, and processes hidden
+/// by `hidepid` do not. A crashed holder sends no notification, so the first waiter checks for a
+/// crash about every 120 ms.
 #[derive(Clone, Debug)]
 pub struct SqliteStore {
     inner: Arc<Executor>,

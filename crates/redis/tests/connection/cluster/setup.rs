@@ -110,10 +110,8 @@ async fn closed_store_follows_no_redirection() {
 /// Includes slot migration and notifications.
 #[tokio::test]
 async fn documented_permissions_are_enough() {
-    let readme = include_str!("../../../README.md");
     let permissions = include_str!("../../../../../docs/operating/acl.md");
-    let after =
-        readme.split("and on a cluster also").nth(1).expect("the README lists the permissions");
+    let after = permissions.split("A Cluster user also needs").nth(1).expect("the page lists them");
     let more = after.split('`').nth(1).expect("a code span");
     let line =
         permissions.lines().find(|line| line.contains("~fencelock:*")).expect("the native line");
