@@ -82,6 +82,10 @@ finish under the lock. They then receive TERM, and KILL after another --grace.
 A daemon that left the group (setsid) keeps running without the lock, whatever
 the exit code. When fencelock stops the command on Linux, it also stops
 descendants outside the group, if it may signal them.
+
+A stop signal, a revocation, a loss or --max-hold ends the wait for the group
+early, and Ctrl-Z is ignored. The exit code is still the command's, except for
+79 after a loss and 130 after a Ctrl-C during that wait.
 "
     ))
 }
@@ -107,9 +111,16 @@ The delay starts at 50-100ms and doubles up to 15-30s. The leader resigns first,
 so that another candidate can take over. `always` also campaigns after a success.
 `never` exits after one term, with code 79 if it was lost or unhealthy.
 
+After Ctrl-C, `elect` exits when COMMAND does, unless COMMAND has read from the
+terminal or changed its settings. Only COMMAND then receives Ctrl-C. If it
+catches that, any exit code but 0 restarts it by default, so send TERM to
+`elect` instead.
+
 A store error at start-up is fatal (69 or 77). After that, a candidate waits
 for the store to recover. Library observers see --meta info=VALUE as the
-leader's info. The fencing token numbers the term.
+leader's info, which cannot change during a term. The fencing token numbers the
+term. `elect` rejects the flags for read locks and semaphores, and ignores those
+settings in the environment or a file.
 
 {ENVIRONMENT}"
     ))

@@ -156,6 +156,10 @@ pub(crate) struct Run {
     ///
     /// FILE is replaced atomically when fencelock exits. The outcome is `ran`, `skipped`, `lost` or
     /// `unavailable`, with the exit code, the wait and hold times, and the fencing token.
+    ///
+    /// FILE must be a regular file or absent, in a writable directory. For anything else, including
+    /// a symbolic link and `-`, the exit code is 64 and the lock is not taken. If the final write
+    /// fails, fencelock prints an error and keeps its exit code.
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
     /// On revoke, follow TERM with KILL

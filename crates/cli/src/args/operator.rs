@@ -14,6 +14,10 @@ use crate::settings::Layer;
 ///
 /// Prints the effective settings, checks the servers or the file, and acquires, renews and releases
 /// a scratch lock. No setting is changed. Exits with 1 if a check fails.
+///
+/// The status `unknown` means that the server withheld the information. A missing store file is
+/// created. No password is printed, so set `REPLICATION_PASSWORD` in your shell before you run the
+/// suggested fix for `masterauth`.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   fencelock doctor --store redis://locks.example --ttl 10s
@@ -62,6 +66,9 @@ pub(crate) struct Resize {
 /// Visible rows are refreshed every second. The search for new locks is throttled, so they take
 /// longer to appear in a large database. Revoking and force-releasing ask for confirmation, affect
 /// only the holder shown, and need the native dialect.
+///
+/// The table holds up to 100,000 locks. On Redis, the search scans all keys, which can take minutes
+/// unless the locks have a database of their own.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   fencelock top

@@ -26,6 +26,9 @@ pub(crate) struct ModeArgs {
     ///
     /// N is 1 to 1000000, and all clients must use the same value. Waiters are served in order,
     /// however many permits they need. Semaphores have no fencing token.
+    ///
+    /// A different limit exits with 64, or 78 if it came from the environment or a file. While a
+    /// name is in use as a semaphore, exclusive and shared requests exit with 75.
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     pub(super) limit: Option<String>,
 }

@@ -1,4 +1,7 @@
 //! Detects the characters that environment files and missing shells leave around a value.
+//!
+//! Stray spaces, quotes and carriage returns are never removed, because that could move an existing
+//! lock. They cause a warning, or the value is refused.
 
 /// Returns `text` without surrounding whitespace, quotes and byte order marks.
 pub(crate) fn trim(text: &str) -> &str {

@@ -1,4 +1,7 @@
 //! Locates the user-wide configuration file and the default store.
+//!
+//! An `XDG_CONFIG_HOME` or `XDG_STATE_HOME` that is not an absolute path is ignored, with a
+//! warning.
 
 use std::env;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Checks the fault tables in `docs/reference/faults.md` against the tests that they name.
+//! Checks the fault tables in `docs/reference/faults.md` against the fault campaign.
 
 use std::{fs, path::Path};
 
@@ -31,17 +31,29 @@ fn rows() -> Vec<Row> {
 
 fn parse(heading: &str, line: &str) -> Row {
     let cells: Vec<_> = line.trim_matches('|').split('|').map(str::trim).collect();
-    let (set_ups, exclusion, fencing, tests) = match cells[..] {
-        [_, set_ups, exclusion, fencing, _, tests] => (set_ups, exclusion, fencing, tests),
-        [_, exclusion, fencing, _, tests] => ("All", exclusion, fencing, tests),
-        _ => panic!("not five or six cells: {line}"),
+    let (fault, set_ups, exclusion, fencing) = match cells[..] {
+        [fault, set_ups, exclusion, fencing, _] => (fault, set_ups, exclusion, fencing),
+        [fault, exclusion, fencing, _] => (fault, "All", exclusion, fencing),
+        _ => panic!("not four or five cells: {line}"),
     };
     let stores = set_ups.split(", ").flat_map(|set_up| stores(heading, set_up)).copied().collect();
-    let tests = tests.split(", ").map(|test| test.replace('`', "")).collect();
+    let tests = tests_of(fault);
     let (excludes, fences) = (exclusion.starts_with("Kept"), fencing == "Kept");
     assert!(excludes || exclusion.starts_with("**Broken**"), "unknown exclusion: {line}");
     assert!(fences || fencing == "By clock", "unknown fencing: {line}");
     Row { stores, excludes, fences, tests }
+}
+
+/// Returns the tests that the campaign's README lists for the rows called `fault`.
+fn tests_of(fault: &str) -> Vec<String> {
+    let readme = read("testing/chaos/README.md");
+    let (_, table) = readme.split_once("## Which faults check each row").expect("the heading");
+    let (_, tests) = table
+        .lines()
+        .filter_map(|line| line.strip_prefix("| ")?.split_once(" | "))
+        .find(|(labels, _)| labels.split("; ").any(|label| label == fault))
+        .unwrap_or_else(|| panic!("testing/chaos/README.md lists no test for {fault:?}"));
+    tests.trim_end_matches(" |").split(", ").map(|test| test.replace('`', "")).collect()
 }
 
 /// Returns the campaign's stores for one set-up in the table under `heading`.
