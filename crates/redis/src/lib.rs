@@ -16,6 +16,8 @@
 //! - On a cluster, clock steps are not detected, and an acquire carries no deadline for the server
 //!   to check. One that arrives after its caller has given up can take the lock, which then stays
 //!   held until the client's background release arrives or the lease expires.
+//! - When a slot moves, its waiters keep their positions. During the move, callers poll instead of
+//!   starting a new queue, and a listing may miss or repeat the slot's names.
 //! - After the server's clock steps back, a native ticket cannot be adopted while its fencing token
 //!   is over ten seconds ahead of that clock.
 //! - With more than eight shared holders, the remaining time that a contender sees is a lower
@@ -31,6 +33,18 @@
 //!   which requests fail and leases expire.
 //! - Releases are never acknowledged, so one that a failover loses leaves the lock held until it
 //!   expires.
+//!
+//! # Denied requests
+//!
+//! A denied acquire holds nothing, and an acquire is denied if the user could not release the lock.
+//! The exception is a single name in a string dialect other than `redislock-fenced`. That acquire
+//! is one `SET`, which cannot check the permission to release. A client with a password therefore
+//! checks it separately until its first grant (always, in `python-redis-lock`), and one without a
+//! password skips the check.
+//!
+//! If a release is denied anyway, as after an ACL change, the lock stays held until its TTL
+//! expires. On a native lock with waiters, a denial can also leave a queue entry, a completed
+//! hand-off, or a partly renewed or released set.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

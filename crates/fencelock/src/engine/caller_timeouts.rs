@@ -9,8 +9,14 @@
 //! call leaves only once, and at most half the timeout early. If it is not cancelled, it rejoins
 //! two overruns after the timeout, which is 200 ms on a nearby store.
 //!
+//! A call that rejoins has spent up to 400 ms outside the queue, or sixteen round trips if that is
+//! longer.
+//!
 //! A wrong inference makes calls fail, so any doubt ends it: a call that outlives the timeout, a
 //! grant within an eighth of it, or 16 timeouts without any grant.
+//!
+//! Passing the late grant to another task would not work for different owners or for the parts of
+//! `all_of`.
 //!
 //! See the test `call_that_outlives_an_inferred_timeout_queues_again_and_ends_the_inference`.
 

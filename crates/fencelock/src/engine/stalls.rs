@@ -2,6 +2,9 @@
 //!
 //! The keeper runs the checks, because the runtime of a stalled task may be blocked.
 //!
+//! Timers in the waiters behind a stalled task could find it too, but would cost every waiter
+//! regular wakeups.
+//!
 //! While tasks wait at a gate, a check wakes each task that has a slot every 500 ms. A task that
 //! does not run loses its slot at the second check, or at the fifth if it is in a local queue and
 //! waits at the store. Running clears its count.

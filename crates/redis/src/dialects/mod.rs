@@ -1,4 +1,15 @@
 //! Lists the dialects and maps each one to its [`DialectOps`].
+//!
+//! # Formats without a dialect
+//!
+//! - redis-mutex, `SETNX` with a timestamp, redis-semaphore's `Semaphore` and
+//!   `JesseZ332623/redis_lock` depend on client clocks.
+//! - The values of redis-objects do not identify the holder, and sidekiq-unique-jobs ties its locks
+//!   to the job queue.
+//! - The fields of Redisson's `getMultiLock(group, values)` depend on the application's codec.
+//! - One redislock fence key for several locks would prevent recovering the token after a lost
+//!   reply.
+//! - The reader-writer lock and semaphore of `DistributedLock.Redis` are not implemented.
 
 pub(crate) mod common;
 pub(crate) mod native;
@@ -13,6 +24,23 @@ use self::{common::ops::DialectOps, native::Native, plain::formats, symfony::Sym
 /// The format in which locks are stored in Redis.
 ///
 /// Choose another library's dialect to share locks with its clients.
+///
+/// Auxiliary keys and channels derive from the prefixed key, except python-redis-lock's signal
+/// list. A guard is valid for as long in every dialect. Without release notifications, waiters poll
+/// with jitter and at lease expiry.
+///
+/// # Redisson's keys
+///
+/// | Dialect | Value at `NAME` | Other keys | Channel |
+/// |---|---|---|---|
+/// | `redisson` | Hash of owner to count | `{NAME}:fencelock_hold:` followed by `TOKEN`, `TOKEN:end` or `index` | `redisson_lock__channel:{NAME}` |
+/// | `redisson-fenced` | As `redisson` | Also `redisson_lock_token:{NAME}` | As `redisson` |
+/// | `redisson-spin` | As `redisson` | As `redisson` | None |
+/// | `redisson-fair` | As `redisson` | `redisson_lock_queue:{NAME}`, `redisson_lock_timeout:{NAME}` | One per waiter |
+/// | `redisson-rw` | Hash with `mode` | One expiry key per reader | `redisson_rwlock:{NAME}` |
+/// | `redisson-permits` | Free permits | `{NAME}:timeout` | `redisson_sc:{NAME}` |
+/// | `redisson-semaphore` | Free permits | `{NAME}:fencelock_permits` | `redisson_sc:{NAME}` |
+/// | `redisson-latch` | Remaining count | `{NAME}:fencelock_steps` | `redisson_countdownlatch__channel__{NAME}` |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
 pub enum Dialect {
@@ -22,11 +50,20 @@ pub enum Dialect {
     Native,
     /// A string set with `SET name token NX PX`, as used by redislock, redsync, redlock, redis-py
     /// and others. It has no fencing tokens or metadata.
+    ///
+    /// The value is 32 hexadecimal digits.
     Plain,
     /// bsm/redislock (Go). The key is the lock name and the value is a 22-character token.
+    ///
+    /// The token is in base64url. Metadata follows the token: `key=value` lines from Fencelock, or
+    /// Go's `Options.Metadata`. A guard renews or releases the lock only if the whole value is
+    /// unchanged. A token or ticket needs only the start of the value to match, except for the
+    /// ticket of a chosen token, which contains the whole value.
     Redislock,
     /// bsm/redislock with `FenceKey`. The fencing counter is at `NAME:fence` unless the URL sets
     /// `fence_key`. Multi-name locks are not supported.
+    ///
+    /// Each grant, re-take or adoption increments the counter.
     RedislockFenced,
     /// redsync (Go). The key is the lock name and the value is 24 base64 characters.
     Redsync,
@@ -34,25 +71,49 @@ pub enum Dialect {
     /// and the value is 32 hexadecimal digits.
     Redlock,
     /// The mutex of redis-semaphore (Node): keys begin with `mutex:`.
+    ///
+    /// The value is a UUID.
     RedisSemaphore,
     /// pottery (Python): keys begin with `redlock:`.
+    ///
+    /// The value is a UUID.
     Pottery,
     /// redis-py's `Lock`. The key is the lock name and the value is 32 hexadecimal digits.
     RedisPy,
     /// python-redis-lock. Keys begin with `lock:`, and a release wakes that library's waiters
     /// through the list `lock-signal:NAME`. On a cluster, names must contain a hash tag.
+    ///
+    /// The value is 24 base64 characters. Waiting on the list takes one connection per name, for up
+    /// to 16 names per runtime, and further names poll.
     PythonRedisLock,
     /// ShedLock (Java): keys begin with `job-lock:default:`.
+    ///
+    /// The value is a UUID.
     Shedlock,
     /// The mutex of DistributedLock.Redis (.NET). Keys have no prefix by default.
+    ///
+    /// The value is 32 hexadecimal digits.
     DistributedLockNet,
     /// Spring Integration's `RedisLockRegistry` (Java). The prefix must be set to the registry key.
     /// A release wakes `PUB_SUB_LOCK` waiters under both old and new channel names.
+    ///
+    /// The prefix must not end in a colon or contain the pattern characters `* ? [ ]`. The value is
+    /// a UUID, and the channels are `REGISTRY-channel` and `REGISTRY-channel:REGISTRY:NAME`.
     Spring,
     /// Laravel (PHP). The prefix must be set to match the application's configuration.
+    ///
+    /// The value is 32 hexadecimal digits.
     Laravel,
     /// Redisson's `RLock` (Java), stored as a hash at the lock name. It is re-entrant with an
     /// explicit owner. A release by either library wakes the other's waiters.
+    ///
+    /// A mutex uses a fresh field, `UUID:0`. A re-entrant mutex uses your owner, so `UUID:THREAD`
+    /// shares a Java thread's lock, with the limits in `docs/migrating/java.md`. `mode` and owners
+    /// ending in `:write` or `:0` are reserved.
+    ///
+    /// Redisson only counts an owner's holds, so Fencelock subtracts an expired hold when that hold
+    /// or the last live one is released. It cannot do so if Java shares the owner, or if the hold
+    /// was left to expire by `min_hold` or `leak`. The lock then lasts until its TTL ends.
     Redisson,
     /// Redisson's `RFencedLock`: an `RLock` with a separate fencing counter.
     RedissonFenced,
@@ -61,6 +122,15 @@ pub enum Dialect {
     /// Redisson's `RFairLock`: an `RLock` with a wait queue. This dialect is not re-entrant.
     RedissonFair,
     /// Redisson's `RReadWriteLock`, stored at the lock name as a hash of the readers or the writer.
+    ///
+    /// Before Redisson 3.11.1, a Java reader replaces the lock's TTL with its own lease, so a
+    /// shorter lease can expire the lock. Before 3.5.5, its release can also delete a Fencelock
+    /// reader's hold. A writer can then overlap that reader until its next renewal. Before 3.8.1, a
+    /// Java reader that has outlived its first lease can look expired, so a Fencelock reader's
+    /// release can remove its hold.
+    ///
+    /// To find old readers, a release reads `NAME:UUID:THREAD:rwlock_timeout:N`. If an ACL denies
+    /// that, a lock with an expired Java reader lasts until its TTL ends.
     RedissonRw,
     /// Redisson's `RPermitExpirableSemaphore`. The free permit count is stored at the name, and
     /// held permits in a separate set. Supports only semaphores.
@@ -73,8 +143,12 @@ pub enum Dialect {
     RedissonLatch,
     /// Symfony Lock 5.2 and later (PHP), stored as a sorted set at the lock name. Supports shared
     /// locks.
+    ///
+    /// The members are base64 tokens, plus `__write__` for a writer.
     Symfony,
     /// Symfony Lock before 5.2 (PHP), stored as a base64 string at the lock name.
+    ///
+    /// The value has 24 characters.
     SymfonyString,
 }
 

@@ -2,6 +2,14 @@
 //!
 //! A link made by a backup tool is harmless and must not disturb the original name. Version 0.1.0,
 //! however, takes locks through any link, so its log has to be found after the fact.
+//!
+//! A holder can occasionally overlook a link in another folder if the operating system has more
+//! than about 60 file locks. While only 0.1.0 has the file open, newer clients may accept such a
+//! link too.
+//!
+//! The extended attribute `user.fencelock.name` identifies the original name among hard links. On a
+//! file system without such attributes, a linked file opens only under a name that has a `-wal`
+//! file.
 
 use std::{
     ffi::OsStr,

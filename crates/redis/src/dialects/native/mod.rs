@@ -3,6 +3,10 @@
 //!
 //! Each submodule builds the request and parses the reply for one operation. The script headers
 //! document the arguments and replies, and `scripts/native/README.md` the stored formats.
+//!
+//! On a cluster, notifications use the sharded channel `fencelock:!wake:{N}ID`, where `N` is the
+//! smallest number that hashes to the lock's slot. This works even for names that cannot be hash
+//! tags.
 
 mod acquire;
 mod calls;

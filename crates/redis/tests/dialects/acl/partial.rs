@@ -368,7 +368,7 @@ impl Admin {
     }
 }
 
-/// Returns `true` for the partial effects that `docs/operating/acl.md` allows: an expired lease is
+/// Returns `true` for the partial effects that the crate's rustdoc allows: an expired lease is
 /// handed off, a queue entry is added or lost, or one of two names is written.
 fn is_harmless(
     state: State,
