@@ -21,7 +21,7 @@ fn run_examples(page: &str) {
         if line.starts_with("export FENCELOCK_STORE=redis://") {
             fixture = fixture.set("FENCELOCK_STORE", &format!("{}?{PATIENT}", server.url()));
         }
-        let line = line.replace("sleep ", "true ");
+        let line = line.replace("cargo run --", "fencelock").replace("sleep ", "true ");
         if !line.starts_with("fencelock ") {
             continue;
         }

@@ -1,4 +1,9 @@
 //! Keeps waiters away from a crowded server, which leaves room for holders.
+//!
+//! A client that has never held a lock starts a pause when it gets one of the server's last
+//! connections, or is refused one. Meanwhile, its waiters get their last busy reply again, or an
+//! error after a refusal. The pause doubles from 1 s to 4 s, plus up to as long again at random. It
+//! starts at 1 s again once 4 s have passed after a pause without another.
 
 use std::{collections::HashMap, time::Duration};
 
