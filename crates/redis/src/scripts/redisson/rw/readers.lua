@@ -6,6 +6,8 @@
 --   before 3.5.5  the keys have no braces around the lock's name
 --   before 3.3.2  the keys have other names, or do not exist
 
+-- luacheck: read globals redis, ignore 211/may_join 211/longest_lease
+
 -- Covers the time that passes inside a script, in ms.
 local TTL_TOLERANCE = 1000
 
