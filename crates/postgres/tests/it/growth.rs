@@ -24,7 +24,7 @@ async fn unused_names_are_deleted_and_held_ones_are_kept_needs_postgres() {
             release(&store, &lock, take(&store, &lock).await.0).await
         };
         join_all((0..100).map(cycle)).await;
-        clock.advance(Retain::DEFAULT.as_duration() + Duration::from_secs(1));
+        clock.advance(Retain::DEFAULT.as_duration() + Duration::from_secs(2));
     }
     let rows: u32 = server.sql("SELECT count(*) FROM fencelock_locks").trim().parse().unwrap();
     assert!(rows < 600, "{rows} of 3,000 rows remain");

@@ -131,16 +131,22 @@ async fn an_insert_needs_no_reply_and_can_be_repeated_needs_postgres() {
         let _ = inspect(&store, &lock).await;
 
         let wanted = request(&lock);
-        let commits = || server.log().matches("synchronous_commit = on; COMMIT").count();
-        let before = commits();
+        let before = server.log().len();
+        let has_logged = |text| server.log()[before..].contains(text);
         proxy.drop_replies();
         let mut call = store.acquire(&wanted, soon(&store));
         assert!(rt::once(Pin::new(&mut call)).await.is_none());
-        eventually(PATIENCE, "a commit", || commits() > before);
+        eventually(PATIENCE, "the request has run", || {
+            has_logged("synchronous_commit = on; COMMIT") || has_logged("WHERE false")
+        });
+        let is_single = !has_logged("WHERE false");
         wait_for(&server, "SELECT count(*) FROM pg_stat_activity WHERE state = 'active'", "1");
 
         proxy.cut();
         proxy.heal();
+        if !is_single {
+            return (Path::Transaction, ());
+        }
         assert_eq!(call.await.unwrap_err().outcome(), Outcome::Unknown);
 
         let is_written = matches!(inspect(&observer, &lock).await, Inspection::Held(_));
@@ -171,13 +177,73 @@ async fn an_insert_after_a_clock_step_uses_the_new_time_needs_postgres() {
 async fn an_insert_that_a_frozen_server_runs_late_has_no_effect_needs_postgres() {
     let server = Postgres::start();
     let store = ready(store(&server.url())).await;
-    let _ = inspect(&store, "job").await;
 
-    server.freeze();
-    let by = after(Duration::from_millis(1_500));
-    let error = store.acquire(&request("job"), by).await.unwrap_err();
-    assert!(error.to_string().contains("before the server answered"), "{error}");
+    let attempt = async |number| {
+        let lock = format!("job:{number}");
+        let _ = inspect(&store, &lock).await;
 
-    server.thaw();
-    let _ = take(&store, "job").await;
+        server.freeze();
+        let by = after(Duration::from_millis(1_500));
+        let error = store.acquire(&request(&lock), by).await.unwrap_err();
+        assert!(error.to_string().contains("before the server answered"), "{error}");
+
+        server.thaw();
+        let _ = take(&store, &lock).await;
+        match error.outcome() {
+            Outcome::Unknown => (Path::OneStatement, ()),
+            _ => (Path::Transaction, ()),
+        }
+    };
+    Path::OneStatement.reach(attempt).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_insert_that_stalls_after_its_check_gets_a_new_token_needs_postgres() {
+    let server = Postgres::start();
+    let store = ready(store(&server.url())).await;
+    server.sql(
+        "CREATE SEQUENCE resumed;
+         CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+             IF nextval('resumed') = 1 THEN
+                 PERFORM pg_sleep(1.2);
+                 PERFORM setval('resumed', (extract(epoch FROM clock_timestamp()) * 1e6)::bigint);
+             END IF; RETURN NEW; END$$;
+         CREATE TRIGGER stall BEFORE INSERT ON fencelock_locks FOR EACH ROW EXECUTE FUNCTION stall()",
+    );
+
+    let (_, grant) = take(&store, "job").await;
+    let resumed: u64 = server.sql("SELECT last_value FROM resumed").parse().unwrap();
+    assert!(grant.fence.token().unwrap().as_u64() > resumed);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_try_that_loses_the_race_for_a_free_row_needs_no_transaction_needs_postgres() {
+    let server = logging_server();
+    let other = store(&server.url());
+    let store = store(&server.url());
+    let _ = take(&store, "template").await;
+
+    let attempt = async |number| {
+        let lock = format!("job:{number}");
+        let (token, _) = take(&other, &lock).await;
+        assert_eq!(release(&other, &lock, token).await, Released::Held);
+        let grant = format!(
+            "UPDATE fencelock_locks SET record = \
+             (SELECT record FROM fencelock_locks WHERE name = 'template') WHERE name = '{lock}'"
+        );
+        let winner = OpenTransaction::after(&server, &grant);
+
+        let race = async {
+            let request = request(&lock);
+            let mut call = store.acquire(&request, soon(&store));
+            assert!(rt::once(Pin::new(&mut call)).await.is_none());
+            wait_until_blocked(&server);
+            winner.commit();
+            assert!(matches!(call.await.unwrap().answer, Acquired::Busy(_)));
+        };
+        Path::of(&server, race).await
+    };
+    Path::OneStatement.reach(attempt).await;
 }

@@ -101,6 +101,9 @@ async fn tokens_stay_out_of_the_drivers_log_needs_postgres() {
     log::set_logger(&LOG).unwrap();
     log::set_max_level(log::LevelFilter::Debug);
     let (token, _) = take(&store, "job").await;
+    let mut in_transaction = locking_request("other");
+    in_transaction.token = token;
+    let _ = acquire(&store, &in_transaction).await.unwrap();
     log::set_max_level(log::LevelFilter::Off);
     let (lines, bytes) = (LOG.0.lock().unwrap().join("\n"), format!("{:?}", token.as_bytes()));
     assert!(lines.contains("with parameters"), "{lines}");

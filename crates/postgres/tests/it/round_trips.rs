@@ -78,11 +78,12 @@ async fn check_cases(server: &Postgres, url: &str) {
     for &(steps, call, expected) in CASES {
         // A statement that the machine delays misses its range of time, and costs a round trip.
         let mut counts = Vec::new();
-        while counts.len() < 20 && !counts.contains(&expected) {
+        let is_settled = |counts: &[usize]| counts.ends_with(&[expected; 2]);
+        while counts.len() < 40 && !is_settled(&counts) {
             counts.push(clients.count(steps, call).await);
         }
 
-        if counts.iter().min() != Some(&expected) {
+        if !is_settled(&counts) {
             wrong.push(format!("{call:?} after {steps:?}: {counts:?}, not {expected}"));
         }
     }
