@@ -139,9 +139,7 @@ pub(crate) async fn warm_up(store: &PostgresStore) {
     for _ in 0..10 {
         let lock = format!("warm-up:{}", rt::fresh_listener());
         assert_eq!(release(store, &lock, take(store, &lock).await.0).await, Released::Held);
-
-        // Unlike the requests above, the release of an unknown name needs a locking transaction.
-        let _ = release(store, &format!("{lock}:unknown"), rt::fresh_token()).await;
+        let _ = acquire(store, &locking_request(&lock)).await.unwrap();
     }
 }
 
