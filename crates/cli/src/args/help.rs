@@ -107,8 +107,9 @@ With --restart on-failure, the next step depends on why COMMAND ended:
   the health check kept failing     campaign again after a delay
   code 0, or HUP, INT, TERM, PIPE   exit with the command's code
   any other code or signal          campaign again after a delay
-The delay starts at 50-100ms and doubles up to 15-30s. The leader resigns first,
-so that another candidate can take over. `always` also campaigns after a success.
+The delay starts at 50-100ms and doubles up to 15-30s. After a failed health
+check, it is at least --health-interval. The leader resigns first, so that another
+candidate can take over. `always` also campaigns after a success, with the delay.
 `never` exits after one term, with code 79 if it was lost or unhealthy.
 
 After Ctrl-C, `elect` exits when COMMAND does, unless COMMAND has read from the
@@ -137,7 +138,7 @@ Environment passed to the command:
   FENCELOCK_DEADLINE_MS    Unix time in milliseconds until which the lock is
                            valid. Renewals do not update this variable
   FENCELOCK_STORE          Store URL, without its password
-  FENCELOCK_TOKEN          Lock token (only with --export-token)
+  FENCELOCK_TOKEN          Lease token (only with --export-token)
 ";
 
 /// Returns the closing sections of `fencelock --help`.

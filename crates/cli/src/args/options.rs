@@ -136,7 +136,7 @@ pub(crate) struct StoreArgs {
     /// Read the store's password from FILE
     ///
     /// The first line is used. For a quorum, give one line for all servers or one line per server,
-    /// in order. The file is reread for each connection.
+    /// in order. The file can have up to 64 KiB, and is reread for each connection.
     #[arg(long, value_name = "FILE")]
     pub(super) store_password_file: Option<String>,
     /// Get the store's password from CMD
