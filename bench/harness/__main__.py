@@ -12,6 +12,7 @@ import traceback
 from . import page, versions
 from .programs import ROOT
 from .scenarios import SCENARIOS
+from .tables import row
 from .testbed import Testbed
 
 
@@ -28,7 +29,7 @@ def run(name: str, quick: bool) -> None:
             section = SCENARIOS[name].measure(testbed)
     finally:
         signal.alarm(0)
-    headlines = (f"{what}: {ratio} of {peer}'s speed" for what, peer, ratio in section.headlines)
+    headlines = map(row, section.headlines)
     duration = f"({time.monotonic() - start:.0f} s)"
     print(*section.tables, *headlines, duration, sep="\n\n", flush=True)
     if not quick:

@@ -51,15 +51,11 @@ def ratio_row(results: Results, metric: str, library: Library, baseline: Library
     return [f"{library.label} ÷ {baseline.label} ({metric.removesuffix(', µs')})", summary(ratios)]
 
 
-def headline(
-    workload: str, results: Results, metric: str, *peers: str, is_time: bool = False
-) -> list[str]:
-    """Returns a row of the summary: the first case's speed as a multiple of the best peer's."""
-    best = min if is_time else max
-    peer = best(peers, key=lambda label: median(column(results[label], metric)))
-    own, other = column(next(iter(results.values())), metric), column(results[peer], metric)
-    speeds = map(divide, other, own) if is_time else map(divide, own, other)
-    return [workload, peer, summary(list(speeds))]
+def headline(workload: str, results: Results, rate: str, *peers: str) -> list[str]:
+    """Returns a row of the summary: the first case's rate, and its ratio to the best peer's."""
+    peer = max(peers, key=lambda label: median(column(results[label], rate)))
+    own, other = column(next(iter(results.values())), rate), column(results[peer], rate)
+    return [workload, number(median(own)), peer, summary(list(map(divide, own, other)))]
 
 
 def row(cells: Sequence[str]) -> str:

@@ -9,7 +9,7 @@ from .. import versions
 from ..measure import Sample, interleave
 from ..page import Section
 from ..programs import FENCELOCK, REDIS_SEMAPHORE, REDISSON_PERMIT, Library, rust
-from ..tables import column, headline, markdown, summary
+from ..tables import column, markdown, summary
 from ..testbed import Testbed, Worker, peak_memory_bytes
 
 RUN_LIMIT_SECONDS = 20
@@ -42,13 +42,11 @@ WORKLOADS = [
 
 
 def burst(testbed: Testbed) -> Section:
-    parts = [measure(testbed, workload) for workload in WORKLOADS]
-    tables = [table for part in parts for table in part.tables]
-    headlines = [cells for part in parts for cells in part.headlines]
-    return Section([*tables, versions.describe_node()], headlines=headlines)
+    tables = [measure(testbed, workload) for workload in WORKLOADS]
+    return Section([*tables, versions.describe_node()])
 
 
-def measure(testbed: Testbed, workload: Workload) -> Section:
+def measure(testbed: Testbed, workload: Workload) -> str:
     sizes = [size // QUICK_DIVISOR for size in workload.sizes] if testbed.quick else workload.sizes
     cases = {
         (library.label, tasks): partial(run, testbed.quick, workload, library, tasks)
@@ -65,20 +63,7 @@ def measure(testbed: Testbed, workload: Workload) -> Section:
         ]
         for (label, tasks), samples in results.items()
     )
-    labels = [library.label for library in workload.libraries]
-    headlines = [
-        headline(
-            f"Burst of {tasks:,} tasks, {workload.title.lower()}",
-            {label: results[label, tasks] for label in labels},
-            SECONDS,
-            *labels[1:],
-            is_time=True,
-        )
-        for tasks in sizes
-        if len(labels) > 1
-    ]
-    table = markdown([workload.title, SECONDS, *COSTS, FAILED, LOST], rows)
-    return Section([table], headlines=headlines)
+    return markdown([workload.title, SECONDS, *COSTS, FAILED, LOST], rows)
 
 
 def run(quick: bool, workload: Workload, library: Library, tasks: int) -> Sample:

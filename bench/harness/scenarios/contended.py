@@ -44,9 +44,8 @@ def contention(testbed: Testbed) -> Section:
     panels = {"4 tasks in 4 processes (higher is better)": few, "64 tasks in 4 processes": many}
     peers = [peer.label for peer in PEERS]
     headlines = [
-        headline("4 processes, one name: cycles", few, CYCLES, *peers),
-        headline("4 processes, one name: hand-offs", few, HAND_OFFS, *peers),
-        headline("64 tasks in 4 processes, one name: hand-offs", many, HAND_OFFS, *peers),
+        headline("Redis, contended: cycles", few, CYCLES, *peers),
+        headline("Redis, contended: hand-offs", few, HAND_OFFS, *peers),
     ]
     return Section(tables, bars(panels, HAND_OFFS), headlines)
 

@@ -5,7 +5,7 @@ import shutil
 import time
 from functools import partial
 
-from ..measure import Sample, interleave
+from ..measure import CYCLES, Sample, interleave
 from ..page import Section
 from ..programs import CLI, FENCELOCK, PERMIT, PLAIN, READER
 from ..tables import add_ratio, column, headline, markdown, number, summary, table
@@ -21,7 +21,8 @@ def command(testbed: Testbed) -> Section:
     def timed(*words: str) -> Sample:
         start = time.monotonic()
         testbed.run(*words)
-        return {DURATION: (time.monotonic() - start) * 1e3}
+        seconds = time.monotonic() - start
+        return {DURATION: seconds * 1e3, CYCLES: 1 / seconds}
 
     store = testbed.redis()
     on_redis = partial(timed, CLI, "run", "x", "--store", store.url, "--", "true")
@@ -46,7 +47,7 @@ def command(testbed: Testbed) -> Section:
     times = table("Command", results, DURATION, add_ratio(results, DURATION, "`flock`"))
     return Section(
         [times, markdown(["One `run` on Redis", "Bytes sent"], traffic)],
-        headlines=[headline("`fencelock run`, SQLite", results, DURATION, "`flock`", is_time=True)],
+        headlines=[headline("`fencelock run`, SQLite", results, CYCLES, "`flock`")],
     )
 
 

@@ -31,8 +31,8 @@ def round_trip(testbed: Testbed) -> Section:
         results = compare(testbed, groups, names, rounds=9, seconds=0.4)
         ratio = add_ratio(results, metric, RSLOCK.label)
         rows.append([f"{title}, {metric.lower()}", *cells(results, metric, ratio)])
-        workload = f"{title}, 1 ms away" + (": hand-offs" if metric == HAND_OFFS else "")
-        headlines.append(headline(workload, results, metric, RSLOCK.label))
+        if len(names) * processes == 1:
+            headlines.append(headline("Redis 1 ms away", results, metric, RSLOCK.label))
     headings = ["Workload", *(library.label for library in LIBRARIES), "Fencelock ÷ rslock"]
     measured = number(ping(testbed, distant(testbed, delay)) * 1e3)
     note = f"A `PING` through the relay took {measured} ms."

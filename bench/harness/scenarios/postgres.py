@@ -54,7 +54,7 @@ def measure(testbed: Testbed, store: Store) -> Section:
         warm_up(testbed, groups, names)
         return compare(testbed, groups, names, rounds=11, seconds=0.4)
 
-    tables, headlines = [], []
+    tables = []
     for title, libraries, names in [
         ("One task", [*LIBRARIES, TRANSACTION], ["job"]),
         ("64 tasks, a name each", LIBRARIES, MANY_NAMES),
@@ -62,13 +62,11 @@ def measure(testbed: Testbed, store: Store) -> Section:
         results = run(libraries, names)
         ratio = add_ratio(results, CYCLES, LEASE.label)
         tables.append(table(title, results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU))
-        headlines.append(headline(f"{title}, PostgreSQL", results, CYCLES, LEASE.label))
 
     results = run([FENCELOCK, POOLED, NOTIFIED, LEASE, PGLOCK, ADVISORY], ["job"], processes=4)
     ratio = add_ratio(results, HAND_OFFS, PGLOCK.label)
     tables.append(table("4 processes, one name", results, CYCLES, HAND_OFFS, ratio, LONGEST_WAIT))
-    for route, library in [("PostgreSQL", FENCELOCK), ("PgBouncer", POOLED)]:
-        pair = {label: results[label] for label in (library.label, PGLOCK.label)}
-        workload = f"4 processes, one name, {route}: hand-offs"
-        headlines.append(headline(workload, pair, HAND_OFFS, PGLOCK.label))
-    return Section(tables, headlines=headlines)
+
+    pair = {label: results[label] for label in (POOLED.label, PGLOCK.label)}
+    pooled = headline("PgBouncer, contended: hand-offs", pair, HAND_OFFS, PGLOCK.label)
+    return Section(tables, headlines=[pooled])

@@ -61,8 +61,9 @@ def postgres_names(testbed: Testbed) -> Section:
 
             ratio = add_ratio(results, CYCLES, LEASE.label)
             rows.append([f"{title}, {distance}", *cells(results, CYCLES, ratio)])
-            label = f"{title}, PostgreSQL {distance}"
-            headlines.append(headline(label, results, CYCLES, LEASE.label))
+            if workload is new_name:
+                label = f"PostgreSQL {distance}, new names"
+                headlines.append(headline(label, results, CYCLES, LEASE.label))
 
     headings = [CYCLES, *(library.label for library in libraries), f"Fencelock ÷ {LEASE.label}"]
     return Section([markdown(headings, rows), describe_postgres()], headlines=headlines)

@@ -35,7 +35,10 @@ def primitives(testbed: Testbed) -> Section:
         for title, results in workloads.items():
             ratio = add_ratio(results, CYCLES, primitive.peer)
             tables.append(table(title, results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU))
-            headlines.append(headline(title, results, CYCLES, primitive.peer))
+
+        alone = next(iter(workloads.values()))
+        workload = f"Redis, {primitive.title.lower()}"
+        headlines.append(headline(workload, alone, CYCLES, primitive.peer))
 
     return Section(tables, headlines=headlines)
 

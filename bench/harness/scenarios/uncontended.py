@@ -20,7 +20,7 @@ def latency(testbed: Testbed) -> Section:
     return Section(
         [table("One task", results, CYCLE_TIME, *ratios, CLIENT_CPU, SERVER_CPU)],
         bars({"One task on one core (lower is better)": results}, CYCLE_TIME),
-        [headline("One task, on one core", results, CYCLE_TIME, RSLOCK.label, is_time=True)],
+        [headline("Redis, on one core", results, CYCLES, RSLOCK.label)],
     )
 
 
@@ -32,7 +32,6 @@ def throughput(testbed: Testbed) -> Section:
     return Section(
         [table("64 tasks", results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU)],
         bars({"64 tasks, a name each (higher is better)": results}, CYCLES),
-        [headline("64 tasks, a name each", results, CYCLES, RSLOCK.label)],
     )
 
 
@@ -45,7 +44,8 @@ def quorum(testbed: Testbed) -> Section:
         results = compare(testbed, groups, names, rounds=9, seconds=seconds)
         ratio = add_ratio(results, CYCLES, RSLOCK.label)
         tables.append(table(title, results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU))
-        headlines.append(headline(f"{title}, quorum of five", results, CYCLES, RSLOCK.label))
+        if len(names) == 1:
+            headlines.append(headline("Quorum of five", results, CYCLES, RSLOCK.label))
     return Section(tables, headlines=headlines)
 
 
@@ -57,5 +57,5 @@ def sqlite(testbed: Testbed) -> Section:
     ratio = add_ratio(results, CYCLE_TIME, bare.label)
     return Section(
         [table("One task", results, CYCLE_TIME, ratio, CLIENT_CPU)],
-        headlines=[headline("One task, SQLite", results, CYCLE_TIME, bare.label, is_time=True)],
+        headlines=[headline("SQLite", results, CYCLES, bare.label)],
     )
