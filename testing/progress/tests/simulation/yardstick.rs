@@ -52,6 +52,11 @@ fn waits_of_a_request_timeout_learn_that_a_quorum_is_slow() {
 }
 
 #[test]
+fn new_client_learns_that_a_quorum_is_slow() {
+    assert_both_succeed(Cell { shape: Constant, ..slowing(Quorum, Network, 700, 100) }, 1_000);
+}
+
+#[test]
 fn window_of_a_quorum_grows_although_its_calls_need_no_clean_up() {
     assert_both_succeed(Cell { capacity: Some(500), ..slowing(Quorum, Grants, 700, 100) }, 50);
 }
