@@ -97,7 +97,7 @@ async fn the_released_binary_and_a_connected_client_share_new_names_needs_releas
         return;
     }
 
-    let client = fencelock::connect(&server.url()).await.unwrap();
+    let client = fencelock::connect(server.url()).await.unwrap();
     for number in 0..10 {
         let theirs = format!("theirs:{number}");
         assert_eq!(acquire(&theirs), 0);
