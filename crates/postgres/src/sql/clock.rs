@@ -7,7 +7,7 @@ use fencelock_core::{Moment, StoreTime};
 /// NTP changes the rate of a clock by at most one part in this many.
 const SLEW: u32 = 2_000;
 /// The allowance for scheduling delays.
-const JITTER: Duration = Duration::from_millis(20);
+pub(super) const JITTER: Duration = Duration::from_millis(20);
 
 /// The server's time in the most useful reply so far, and when that arrived.
 #[derive(Default)]

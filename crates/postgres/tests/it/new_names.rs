@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 
 use crate::support::{
     OpenTransaction, PATIENCE, Path, acquire, after, inspect, manual_store, name, release, request,
-    soon, store, store_behind, take, wait_for,
+    soon, store, store_behind, take, wait_for, warm_up,
 };
 
 const BLOCKED: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
@@ -246,4 +246,24 @@ async fn a_try_that_loses_the_race_for_a_free_row_needs_no_transaction_needs_pos
         Path::of(&server, race).await
     };
     Path::OneStatement.reach(attempt).await;
+}
+
+/// A delay in front of the pooler stands in for its queue, whose length a test cannot control.
+#[tokio::test]
+#[ignore = "needs PgBouncer"]
+async fn an_unknown_name_takes_a_transaction_while_the_pool_is_full_needs_pgbouncer() {
+    let server = logging_server();
+    let pooler = PgBouncer::start(&server);
+    let proxy = Proxy::before_stream(pooler.port());
+    let store = store_behind(&proxy);
+    warm_up(&store).await;
+
+    proxy.delay_replies(Duration::from_millis(300));
+    let _ = inspect(&store, "job").await;
+    proxy.heal();
+    let (path, _) = Path::of(&server, take(&store, "job")).await;
+    assert_eq!(path, Path::Transaction);
+
+    let attempt = async |number| Path::of(&server, take(&store, &format!("job:{number}"))).await;
+    let _ = Path::OneStatement.reach(attempt).await;
 }

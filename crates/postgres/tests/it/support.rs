@@ -139,7 +139,11 @@ pub(crate) async fn warm_up(store: &PostgresStore) {
     for _ in 0..10 {
         let lock = format!("warm-up:{}", rt::fresh_listener());
         assert_eq!(release(store, &lock, take(store, &lock).await.0).await, Released::Held);
-        let _ = acquire(store, &locking_request(&lock)).await.unwrap();
+
+        let locking = locking_request(&lock);
+        let _ = acquire(store, &locking).await.unwrap();
+        let release = ReleaseRequest::new(locking.names, locking.token);
+        assert_eq!(store.release(&release, soon(store)).await.unwrap().answer, Released::Held);
     }
 }
 
