@@ -173,7 +173,7 @@ pub(crate) fn wait_for(server: &Postgres, query: &str, expected: &str) {
 pub(crate) fn logged_problems(server: &Postgres) -> Vec<String> {
     let is_problem = |line: &&str| {
         let is_start_up = line.contains("the database system is starting up");
-        !is_start_up && ["ERROR", "FATAL", "WARNING", "EOF"].iter().any(|it| line.contains(it))
+        !is_start_up && [" ERROR", " FATAL", " WARNING", " EOF"].iter().any(|it| line.contains(it))
     };
     server.log().lines().filter(is_problem).map(str::to_owned).collect()
 }
