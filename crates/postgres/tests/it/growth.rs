@@ -48,7 +48,14 @@ async fn rows_that_are_inserted_one_by_one_count_towards_the_sweep_needs_postgre
 
         if index % 100 == 0 {
             let rows: u32 = server.sql("SELECT count(*) FROM fencelock_locks").parse().unwrap();
-            assert!(rows < 150, "{rows} of {index} rows remain");
+            assert!(rows < 50, "{rows} of {index} rows remain");
+
+            // Autovacuum does not follow the manual clock. Without it, new rows would not reuse
+            // the emptied pages, and each sweep would sample a smaller share of the table.
+            server.sql("VACUUM fencelock_locks");
+            let size = server.sql("SELECT pg_total_relation_size('fencelock_locks')");
+            let bytes: u32 = size.parse().unwrap();
+            assert!(bytes < 256 * 1_024, "the table takes {bytes} bytes after {index} names");
         }
     }
 }
