@@ -69,6 +69,12 @@ def replace_once(source: str, old: str, new: str) -> str:
     return before + new + after
 
 
+def without_locking_reads(source: str) -> str:
+    source, count = re.subn(r"\.select_for_update\(\)|with_for_update=True, ", "", source)
+    assert count > 0
+    return source
+
+
 # If the file `stall` exists, one call renames it to `stalled` and waits until that is removed.
 STALL = """
 import os, time

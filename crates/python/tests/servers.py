@@ -122,8 +122,11 @@ def postgres_programs() -> Path | None:
 
 
 @contextmanager
-def postgres_server() -> Iterator[str]:
-    """Yields the URL. PostgreSQL refuses to run as root, so root starts it as `nobody`."""
+def postgres_server(replica_of: str | None = None) -> Iterator[str]:
+    """Yields the URL of a new primary, or of a streaming replica of the given URL.
+
+    PostgreSQL refuses to run as root, so root starts it as `nobody`.
+    """
     programs = postgres_programs()
     assert programs, "PostgreSQL is not installed"
     # The socket needs a short path that the account can reach.
@@ -133,8 +136,14 @@ def postgres_server() -> Iterator[str]:
             account = pwd.getpwnam("nobody")
             os.chown(folder, account.pw_uid, account.pw_gid)
             options.update(user=account.pw_uid, group=account.pw_gid, extra_groups=[])
-        initdb = [f"{programs}/initdb", "--auth=trust", "--no-sync", "--username=locks"]
-        run([*initdb, "--encoding=UTF8", "--locale=C", "-D", "data"], **options)
+
+        if replica_of:
+            backup = [f"{programs}/pg_basebackup", "--checkpoint=fast", "--no-sync"]
+            run([*backup, "--write-recovery-conf", "-d", replica_of, "-D", "data"], **options)
+        else:
+            initdb = [f"{programs}/initdb", "--auth=trust", "--no-sync", "--username=locks"]
+            run([*initdb, "--encoding=UTF8", "--locale=C", "-D", "data"], **options)
+
         postgres = [f"{programs}/postgres", "-D", "data", "-k", folder, "-c", "listen_addresses="]
         with started(postgres, **options) as server:
             is_ready = [

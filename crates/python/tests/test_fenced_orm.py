@@ -1,10 +1,11 @@
-"""Runs the guide's fenced Django and SQLAlchemy code beside a second holder, on two databases."""
+"""Runs the guide's fenced Django and SQLAlchemy code beside a second holder or a replica."""
 
 import re
 import sqlite3
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,17 +15,54 @@ import django.db
 import psycopg
 import pytest
 import sqlalchemy
+from django.test import override_settings
+from sqlalchemy.orm import Session
 
 import fencelock
-from examples import DJANGO_MODELS, SQLALCHEMY_MODELS, example_with, replace_once
-from servers import Redis, redis_server, split_brain
-from support import LIMIT, LONG_TTL
+from examples import (
+    DJANGO_MODELS,
+    SQLALCHEMY_MODELS,
+    example_with,
+    replace_once,
+    without_locking_reads,
+)
+from servers import Redis, postgres_server, redis_server, split_brain
+from support import LIMIT, LONG_TTL, eventually
 
 FIRST_CHECK = r"if not .*(fence__lt=|fence < ).*:"
 LATER_CHECK = r"if not .*(pk=pk, fence=|fence == ).*:"
 
 Database = sqlite3.Connection | psycopg.Connection
 Scope = dict[str, Any]
+
+on_postgres = pytest.mark.parametrize(
+    "db", [pytest.param("postgres", marks=pytest.mark.needs_postgres)], indirect=True
+)
+with_sqlalchemy = pytest.mark.parametrize("shop", ["sqlalchemy"], indirect=True)
+
+
+class ReplicaRouter:
+    """Sends Django's reads to the replica."""
+
+    def db_for_read(self, model: type, **hints: object) -> str:
+        return "replica"
+
+    def db_for_write(self, model: type, **hints: object) -> str:
+        return "default"
+
+
+class RoutingSession(Session):
+    """Sends every `SELECT` to the replica."""
+
+    def get_bind(self, mapper: object = None, clause: object = None) -> sqlalchemy.Engine:
+        return self.info["replica"] if isinstance(clause, sqlalchemy.Select) else self.bind
+
+
+class LockAwareSession(RoutingSession):
+    """Sends a `SELECT` to the replica unless it locks rows."""
+
+    def get_bind(self, mapper: object = None, clause: object = None) -> sqlalchemy.Engine:
+        return self.bind if "FOR UPDATE" in str(clause) else super().get_bind(mapper, clause)
 
 
 class Shop:
@@ -35,6 +73,8 @@ class Shop:
         self.model = model
         self.db = db
         self.path = path
+        self.replica: psycopg.Connection | None = None
+        self.routing_session: type[Session] = LockAwareSession
 
         if framework == "django":
             self.source = example_with("from django.db")
@@ -99,24 +139,38 @@ class Shop:
 
     @contextmanager
     def _connected(self, scope: Scope) -> Iterator[None]:
-        if isinstance(self.db, sqlite3.Connection):
+        with ExitStack() as stack:
+            scope["engine"] = stack.enter_context(self._connection("default", self.db))
+            if self.replica:
+                replica = stack.enter_context(self._connection("replica", self.replica))
+                if self.framework == "django":
+                    stack.enter_context(override_settings(DATABASE_ROUTERS=[ReplicaRouter()]))
+                else:
+                    scope["Session"] = partial(self.routing_session, info={"replica": replica})
+            yield
+
+    @contextmanager
+    def _connection(self, alias: str, db: Database) -> Iterator[sqlalchemy.Engine | None]:
+        """Registers a Django connection as `alias`, or yields an engine for SQLAlchemy."""
+        if isinstance(db, sqlite3.Connection):
             url = f"sqlite:///{self.path}"
             settings = {"ENGINE": "django.db.backends.sqlite3", "NAME": self.path}
             options = {"timeout": 0}
         else:
             url = "postgresql+psycopg:///postgres"
             settings = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}
-            info = self.db.info
-            options = {"host": info.host, "user": info.user, "options": "-c lock_timeout=1"}
+            options = {"host": db.info.host, "user": db.info.user, "options": "-c lock_timeout=1"}
 
         with ExitStack() as stack:
             if self.framework == "django":
-                handler = django.db.ConnectionHandler({"default": {**settings, "OPTIONS": options}})
-                django.db.connections["default"] = stack.enter_context(closing(handler["default"]))
+                databases = {"default": {}, alias: {**settings, "OPTIONS": options}}
+                handler = django.db.ConnectionHandler(databases)
+                django.db.connections[alias] = stack.enter_context(closing(handler[alias]))
+                yield None
             else:
-                scope["engine"] = sqlalchemy.create_engine(url, connect_args=options)
-                stack.callback(scope["engine"].dispose)
-            yield
+                engine = sqlalchemy.create_engine(url, connect_args=options)
+                stack.callback(engine.dispose)
+                yield engine
 
 
 @pytest.fixture(scope="session")
@@ -157,6 +211,30 @@ def shop(
 def store() -> Iterator[Redis]:
     with redis_server() as server:
         yield server
+
+
+@pytest.fixture(scope="module")
+def replica_url(postgres_url: str) -> Iterator[str]:
+    with postgres_server(replica_of=postgres_url) as url:
+        yield url
+
+
+@pytest.fixture
+def routed_shop(shop: Shop, replica_url: str) -> Iterator[Shop]:
+    """A shop whose reads go to a replica, which stays at a balance of 100 until the test ends."""
+    with psycopg.connect(replica_url, autocommit=True) as replica:
+
+        def wait_until(condition: str) -> None:
+            eventually(lambda: replica.execute(f"SELECT {condition}").fetchone() == (True,))
+
+        [(written,)] = shop.db.execute("SELECT pg_current_wal_flush_lsn()")
+        wait_until(f"pg_last_wal_replay_lsn() >= '{written}'")
+        replica.execute("SELECT pg_wal_replay_pause()")
+        wait_until("pg_get_wal_replay_pause_state() = 'paused'")
+
+        shop.replica = replica
+        yield shop
+        replica.execute("SELECT pg_wal_replay_resume()")
 
 
 def test_view_stores_its_token_even_if_it_only_reads(shop: Shop, store: Redis) -> None:
@@ -230,3 +308,52 @@ def test_job_is_refused_after_a_stale_instance_has_put_an_old_token_back(
 
     assert not shop.bill(store, save_stale_instance)
     assert shop.read("balance") == 200
+
+
+@on_postgres
+@pytest.mark.parametrize("is_locking", [True, False], ids=["recipe", "control"])
+def test_view_beside_a_lagging_replica_loses_an_update_only_with_a_plain_read(
+    routed_shop: Shop, store: Redis, is_locking: bool
+) -> None:
+    if not is_locking:
+        routed_shop.source = without_locking_reads(routed_shop.source)
+
+    routed_shop.charge(store)
+    routed_shop.charge(store)
+
+    assert routed_shop.read("balance") == (98 if is_locking else 99)
+
+
+@on_postgres
+def test_job_beside_a_lagging_replica_loses_no_update(routed_shop: Shop, store: Redis) -> None:
+    # The result equals the replica's balance, so SQLAlchemy would skip the write if the later
+    # transaction read that.
+    routed_shop.db.execute("UPDATE shop_account SET balance = 130")
+
+    assert routed_shop.bill(store)
+    assert routed_shop.read("balance") == 100
+
+
+@on_postgres
+@with_sqlalchemy
+@pytest.mark.parametrize("work", [Shop.charge, Shop.bill])
+def test_session_that_sends_locking_reads_to_a_replica_fails_without_writing(
+    routed_shop: Shop, store: Redis, work: Callable[[Shop, Redis], object]
+) -> None:
+    routed_shop.routing_session = RoutingSession
+
+    with pytest.raises(sqlalchemy.exc.InternalError, match="read-only transaction"):
+        work(routed_shop, store)
+
+    assert routed_shop.read("balance") == 100
+
+
+@with_sqlalchemy
+def test_job_reloads_a_row_that_its_session_already_has(shop: Shop, store: Redis) -> None:
+    # The session does not notice a change that is made in plain SQL.
+    load = "cached = db.get_one(Account, account)"
+    deposit = "db.connection().exec_driver_sql('UPDATE shop_account SET balance = 200')"
+    shop.edit(rf"( +)(?={FIRST_CHECK})", rf"\1{load}; {deposit}\n\1")
+
+    assert shop.bill(store)
+    assert shop.read("balance") == 170

@@ -20,6 +20,7 @@ from examples import (
     replace_once,
     save,
     serving,
+    without_locking_reads,
 )
 from servers import Redis, redis_server, split_brain
 from support import LIMIT, LONG_TTL, eventually
@@ -92,10 +93,10 @@ def view_with(text: str) -> str:
 
 
 def without_fencing(view: str) -> str:
-    """Removes the conditional `UPDATE`, to show what the lock and its check achieve alone."""
+    """Removes the `UPDATE` and the row lock, to show what the lock and its check achieve alone."""
     view, count = re.subn(r"if not .*fence.*:", "if False:", view)
     assert count == 1
-    return view
+    return without_locking_reads(view)
 
 
 def stall_after_check(source: str) -> str:

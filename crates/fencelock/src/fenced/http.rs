@@ -34,7 +34,7 @@
 //! - A service that parses the header with [`token`] answers a first operation with 400, so that it
 //!   cannot accept one without the strict check. Update the service before its clients. A lenient
 //!   parser, such as JavaScript's `parseInt`, would ignore the parameter instead.
-//! - A first operation changes the stored token, so no cache may answer it. Prefer `POST` to `GET`.
+//! - No cache or replica may answer a first operation or a holder's read. Prefer `POST` to `GET`.
 //! - Calls to downstream services are unprotected unless the header is forwarded.
 //! - No client or proxy may [resend](super#requirements) a later request, as many do with `PUT`.
 //! - A fencing token is not a secret or a credential. It guards against faults, not attackers.
