@@ -3,26 +3,19 @@
 use std::{pin::Pin, time::Duration};
 
 use fencelock_core::{Acquired, Inspection, Novelty, ReleaseRequest, Released, Retain};
-use fencelock_postgres::PostgresStore;
 use fencelock_store::{ManualClock, Outcome, Store, rt};
 use fencelock_testkit::{PgBouncer, Postgres, Proxy, eventually};
 use futures_util::future::join_all;
 
 use crate::support::{
-    OpenTransaction, PATIENCE, Path, acquire, after, inspect, manual_store, name, release, request,
-    soon, store, store_behind, take, wait_for, warm_up,
+    OpenTransaction, PATIENCE, Path, acquire, after, inspect, manual_store, name, ready, release,
+    request, soon, store, store_behind, take, wait_for,
 };
 
 const BLOCKED: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
 
 fn logging_server() -> Postgres {
     Postgres::builder().setting("log_statement", "all").start()
-}
-
-/// Runs the transaction that a connection needs before it can use single statements.
-async fn ready(store: PostgresStore) -> PostgresStore {
-    let _ = take(&store, &format!("first:{}", rt::fresh_listener())).await;
-    store
 }
 
 #[tokio::test]
@@ -50,7 +43,7 @@ async fn one_of_several_simultaneous_inserts_is_granted_needs_pgbouncer() {
 #[ignore = "needs PostgreSQL"]
 async fn an_insert_does_not_overwrite_a_row_that_it_waited_for_needs_postgres() {
     let server = Postgres::start();
-    let store = store(&server.url());
+    let store = ready(store(&server.url())).await;
     let (winner, _) = take(&store, "template").await;
     let insert = OpenTransaction::after(
         &server,
@@ -222,7 +215,7 @@ async fn an_insert_that_stalls_after_its_check_gets_a_new_token_needs_postgres()
 async fn a_try_that_loses_the_race_for_a_free_row_needs_no_transaction_needs_postgres() {
     let server = logging_server();
     let other = store(&server.url());
-    let store = store(&server.url());
+    let store = ready(store(&server.url())).await;
     let _ = take(&store, "template").await;
 
     let attempt = async |number| {
@@ -248,22 +241,19 @@ async fn a_try_that_loses_the_race_for_a_free_row_needs_no_transaction_needs_pos
     Path::OneStatement.reach(attempt).await;
 }
 
-/// A delay in front of the pooler stands in for its queue, whose length a test cannot control.
 #[tokio::test]
-#[ignore = "needs PgBouncer"]
-async fn an_unknown_name_takes_a_transaction_while_the_pool_is_full_needs_pgbouncer() {
+#[ignore = "needs PostgreSQL"]
+async fn an_unknown_name_takes_a_transaction_while_the_route_is_slow_needs_postgres() {
     let server = logging_server();
-    let pooler = PgBouncer::start(&server);
-    let proxy = Proxy::before_stream(pooler.port());
-    let store = store_behind(&proxy);
-    warm_up(&store).await;
+    let proxy = Proxy::before_stream(server.port());
+    let store = ready(store_behind(&proxy)).await;
 
-    proxy.delay_replies(Duration::from_millis(300));
+    proxy.delay_replies(Duration::from_millis(50));
     let _ = inspect(&store, "job").await;
-    proxy.heal();
     let (path, _) = Path::of(&server, take(&store, "job")).await;
     assert_eq!(path, Path::Transaction);
 
+    proxy.heal();
     let attempt = async |number| Path::of(&server, take(&store, &format!("job:{number}"))).await;
     let _ = Path::OneStatement.reach(attempt).await;
 }

@@ -3,14 +3,16 @@
 //! The counts come from the server's log. A transaction takes two round trips if it locks rows
 //! first, and otherwise one, which [`new_names`](crate::new_names) checks by withholding replies.
 
+use std::time::Duration;
+
 use fencelock_core::{AcquireRequest, Acquired, Mode, Released};
 use fencelock_postgres::PostgresStore;
 use fencelock_store::{Store, rt};
-use fencelock_testkit::{PgBouncer, Postgres};
+use fencelock_testkit::{PgBouncer, Postgres, Proxy};
 
 use crate::support::{
-    acquire, enqueue, inspect, locking_request, locking_transactions, logged_problems, release,
-    request, soon, store, take, waiter,
+    acquire, enqueue, inspect, locking_request, locking_transactions, logged_problems, ready,
+    release, request, soon, store, take, url_behind, waiter,
 };
 
 /// What has happened to a name before the request.
@@ -34,32 +36,50 @@ enum Call {
     WaitAsNewClient,
 }
 
-const CASES: &[(&[Step], Call, usize)] = &[
-    (&[], Call::Try, 2),
-    (&[], Call::Wait, 2),
-    (&[Step::WeUseIt], Call::Wait, 2),
-    (&[Step::AnotherUsesIt], Call::Wait, 3),
-    (&[Step::WeUseIt, Step::AnotherUsesIt], Call::Try, 3),
-    (&[Step::WeUseIt, Step::AnotherUsesIt], Call::Wait, 3),
-    (&[Step::AnotherHoldsIt], Call::Try, 1),
-    (&[Step::AnotherReadsIt], Call::Try, 1),
-    (&[Step::AnotherHoldsIt, Step::AnotherWaits], Call::Try, 1),
-    (&[Step::WeUseIt, Step::AnotherHoldsIt], Call::Try, 1),
-    (&[Step::AnotherHoldsIt, Step::WeFindItBusy], Call::Try, 2),
-    (&[Step::AnotherHoldsIt], Call::Wait, 3),
-    (&[Step::WeUseIt, Step::AnotherHoldsIt], Call::Wait, 3),
-    (&[Step::AnotherHoldsIt, Step::WeFindItBusy], Call::Wait, 2),
-    (&[Step::AnotherReadsIt], Call::Read, 3),
-    (&[Step::AnotherHoldsIt], Call::TryTwoNames, 2),
-    (&[Step::AnotherHoldsIt], Call::WaitAsNewClient, 2),
-    (&[Step::AnotherUsesIt], Call::WaitAsNewClient, 3),
+/// The round trips of a client that guesses that an unknown name has no row, and of any other.
+const CASES: &[(&[Step], Call, usize, usize)] = &[
+    (&[], Call::Try, 2, 3),
+    (&[], Call::Wait, 2, 3),
+    (&[Step::WeUseIt], Call::Wait, 2, 2),
+    (&[Step::AnotherUsesIt], Call::Wait, 3, 3),
+    (&[Step::WeUseIt, Step::AnotherUsesIt], Call::Try, 3, 3),
+    (&[Step::WeUseIt, Step::AnotherUsesIt], Call::Wait, 3, 3),
+    (&[Step::AnotherHoldsIt], Call::Try, 1, 2),
+    (&[Step::AnotherReadsIt], Call::Try, 1, 2),
+    (&[Step::AnotherHoldsIt, Step::AnotherWaits], Call::Try, 1, 2),
+    (&[Step::WeUseIt, Step::AnotherHoldsIt], Call::Try, 1, 1),
+    (&[Step::AnotherHoldsIt, Step::WeFindItBusy], Call::Try, 2, 2),
+    (&[Step::AnotherHoldsIt], Call::Wait, 3, 2),
+    (&[Step::WeUseIt, Step::AnotherHoldsIt], Call::Wait, 3, 3),
+    (&[Step::AnotherHoldsIt, Step::WeFindItBusy], Call::Wait, 2, 2),
+    (&[Step::AnotherReadsIt], Call::Read, 3, 3),
+    (&[Step::AnotherHoldsIt], Call::TryTwoNames, 2, 2),
+    (&[Step::AnotherHoldsIt], Call::WaitAsNewClient, 2, 2),
+    (&[Step::AnotherUsesIt], Call::WaitAsNewClient, 3, 3),
 ];
+
+/// How a client reaches the server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Route {
+    Nearby,
+    Distant,
+    Pooled,
+}
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn requests_take_the_expected_round_trips_needs_postgres() {
     let server = Postgres::builder().setting("log_statement", "all").start();
-    check_cases(&server, &server.url()).await;
+    check_cases(&server, &server.url(), Route::Nearby).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn distant_requests_take_the_expected_round_trips_needs_postgres() {
+    let server = Postgres::builder().setting("log_statement", "all").start();
+    let proxy = Proxy::before_stream(server.port());
+    proxy.delay_replies(Duration::from_millis(11));
+    check_cases(&server, &url_behind(&proxy), Route::Distant).await;
 }
 
 #[tokio::test]
@@ -67,15 +87,19 @@ async fn requests_take_the_expected_round_trips_needs_postgres() {
 async fn requests_take_the_expected_round_trips_needs_pgbouncer() {
     let server = Postgres::builder().setting("log_statement", "all").start();
     let pooler = PgBouncer::start(&server);
-    check_cases(&server, &pooler.url()).await;
+    check_cases(&server, &pooler.url(), Route::Pooled).await;
 }
 
-async fn check_cases(server: &Postgres, url: &str) {
-    let clients = Clients { server, url, ours: store(url), other: store(url) };
+async fn check_cases(server: &Postgres, url: &str, route: Route) {
+    // A store goes by its fastest reply. Load cannot undo a fast one, or shorten a proxy's delay.
+    let ours = if route == Route::Distant { store(url) } else { ready(store(url)).await };
+    let clients = Clients { server, url, ours, other: store(url) };
     let _ = take(&clients.ours, "first").await;
 
     let mut wrong = Vec::new();
-    for &(steps, call, expected) in CASES {
+    for &(steps, call, nearby, elsewhere) in CASES {
+        let expected = if route == Route::Nearby { nearby } else { elsewhere };
+
         // A statement that the machine delays misses its range of time, and costs a round trip.
         let mut counts = Vec::new();
         let is_settled = |counts: &[usize]| counts.ends_with(&[expected; 2]);

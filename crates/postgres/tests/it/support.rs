@@ -5,7 +5,7 @@ use std::{
     net::{Shutdown, TcpListener, TcpStream},
     process::Stdio,
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use fencelock_core::{
@@ -24,7 +24,11 @@ pub(crate) fn store(url: &str) -> PostgresStore {
 }
 
 pub(crate) fn store_behind(proxy: &Proxy) -> PostgresStore {
-    store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()))
+    store(&url_behind(proxy))
+}
+
+pub(crate) fn url_behind(proxy: &Proxy) -> String {
+    format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr())
 }
 
 /// Returns a store whose time, also in the table, is that of `clock`.
@@ -132,6 +136,24 @@ pub(crate) async fn take_by(
         (path, taken)
     })
     .await
+}
+
+/// Prepares a store on loopback to guess that an unknown name has no row.
+///
+/// It needs one transaction and one reply within 10 ms, which a busy machine can take a while to give.
+pub(crate) async fn ready(store: PostgresStore) -> PostgresStore {
+    let lock = format!("first:{}", rt::fresh_listener());
+    let _ = take(&store, &lock).await;
+
+    let start = Instant::now();
+    while start.elapsed() < PATIENCE {
+        let sent = Instant::now();
+        let _ = inspect(&store, &lock).await;
+        if sent.elapsed() <= Duration::from_millis(10) {
+            return store;
+        }
+    }
+    panic!("the server never replied within 10 ms");
 }
 
 /// Runs enough transactions that a direct connection has prepared its statements.
