@@ -19,6 +19,8 @@ pub mod process;
 pub mod proxy;
 pub mod redis;
 mod resp;
+#[cfg(target_os = "linux")]
+mod sandbox;
 pub mod seeds;
 mod sys;
 pub mod witness;
@@ -34,4 +36,6 @@ pub use proxy::Proxy;
 pub use redis::{
     Persistence, RedisCluster, RedisClusterBuilder, RedisServer, RedisServerBuilder, Replicated,
 };
+#[cfg(target_os = "linux")]
+pub use sandbox::forbidding_chown;
 pub use witness::Witness;

@@ -177,3 +177,30 @@ fn renewals_keep_the_lock_beyond_its_ttl() {
     let ended = finish(&mut holder);
     assert_eq!(ended.code, 0, "{ended:?}");
 }
+
+#[test]
+fn waiter_survives_a_sandbox_that_forbids_chown() {
+    use std::os::unix::{fs::PermissionsExt as _, process::CommandExt as _};
+
+    const NOBODY: u32 = 65_534;
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o777)).unwrap();
+
+    let acquire = || {
+        // Another user may have no access to the folder of the program, so it is passed as a stream.
+        let program = std::fs::File::open(env!("CARGO_BIN_EXE_fencelock")).unwrap();
+        let mut command = std::process::Command::new("/proc/self/fd/0");
+        command.stdin(program).env_clear().current_dir(folder.path());
+        command.args(["acquire", "job", "--no-config", "--store=sqlite:db", "--ttl=10m", "-w3s"]);
+        // Under root, SQLite itself calls `fchown`.
+        if rustix::process::geteuid().is_root() {
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        command.output().unwrap()
+    };
+
+    for code in [0, 75] {
+        let ended = fencelock_testkit::forbidding_chown(acquire);
+        assert_eq!(ended.status.code(), Some(code), "{ended:?}");
+    }
+}

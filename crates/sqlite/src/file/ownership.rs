@@ -6,6 +6,7 @@
 use std::{
     fs::{self, File, Metadata},
     io,
+    os::fd::AsFd,
     os::unix::fs::{
         DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown,
     },
@@ -74,8 +75,19 @@ pub(crate) fn would_exclude_others(file: &Path) -> bool {
 fn inherit_owner(created: &File, folder: &Metadata) {
     if folder.uid() != 0 || is_group_writable(folder) {
         // A container may not allow this. The file then stays with root, which can still use it.
-        let _ = fchown(created, Some(folder.uid()), Some(folder.gid()));
+        let _ = set_owner(created, Some(folder.uid()), folder.gid());
     }
+}
+
+/// Gives `file` to `group` and to any `user`, unless they have it already.
+pub(crate) fn set_owner(file: impl AsFd, user: Option<u32>, group: u32) -> io::Result<()> {
+    // A sandbox can kill the process for any call of `fchown`, even one that changes nothing.
+    let current = rustix::fs::fstat(&file)?;
+    if current.st_gid == group && user.is_none_or(|user| current.st_uid == user) {
+        return Ok(());
+    }
+
+    fchown(file, user, Some(group))
 }
 
 fn is_group_writable(folder: &Metadata) -> bool {

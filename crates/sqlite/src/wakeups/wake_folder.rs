@@ -10,7 +10,7 @@ use std::{
     os::{
         fd::OwnedFd,
         unix::{
-            fs::{DirBuilderExt as _, MetadataExt as _, fchown, lchown},
+            fs::{DirBuilderExt as _, MetadataExt as _, lchown},
             net::UnixDatagram,
         },
     },
@@ -23,6 +23,7 @@ use fencelock_store::{Outcome, StoreError, StoreErrorKind, fork::CloseOnFork, rt
 use rustix::fs::{Mode, OFlags, RawMode};
 
 use crate::{
+    file::ownership,
     file::path::{self, FileId},
     platform::{chmod_no_follow, platform},
 };
@@ -186,7 +187,7 @@ fn open_or_create(
     }
 
     let folder = open(path)?;
-    let has_group = fchown(&folder.fd, user, Some(group)).is_ok();
+    let has_group = ownership::set_owner(&folder.fd, user, group).is_ok();
     let mode = if is_shared && has_group { 0o2770 } else { 0o700 };
     rustix::fs::fchmod(&folder.fd, Mode::from_raw_mode(mode))?;
     Ok(folder)

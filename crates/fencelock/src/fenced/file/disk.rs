@@ -70,11 +70,15 @@ fn create_beside(path: &Path, protected: &Path) -> io::Result<File> {
 
 /// Sets the mode of `file`, and gives it the group and owner of `model` if this process may.
 fn set_access(file: &File, model: &Metadata, mode: u32) -> io::Result<()> {
-    let _ = fchown(file, None, Some(model.gid()));
+    // A sandbox can kill the process for any call of `fchown`, even one that changes nothing.
+    let current = file.metadata()?;
+    if current.gid() != model.gid() {
+        let _ = fchown(file, None, Some(model.gid()));
+    }
     file.set_permissions(Permissions::from_mode(mode))?;
 
     // The owner comes last, because giving the file away can end the right to change its mode.
-    if file.metadata()?.uid() != model.uid() {
+    if current.uid() != model.uid() {
         let _ = fchown(file, Some(model.uid()), None);
         // That has cleared any set-user-ID bit.
         let _ = file.set_permissions(Permissions::from_mode(mode));

@@ -69,6 +69,17 @@ fn temporary_file_is_private_while_it_is_written() {
 }
 
 #[test]
+fn owner_can_write_in_a_sandbox_that_forbids_chown() {
+    for umask in ["umask 022", "umask 077"] {
+        let (_folder, path) = file_with_mode(0o640);
+
+        assert!(fencelock_testkit::forbidding_chown(|| write(&path, None, umask)), "{umask}");
+        assert!(fs::read(&path).unwrap().starts_with(b"secret"));
+        assert_eq!(mode_of(&path), 0o640);
+    }
+}
+
+#[test]
 #[ignore = "needs root"]
 fn read_only_leftover_of_a_crash_is_replaced_needs_root() {
     let (_folder, path) = file_with_mode(0o444);
