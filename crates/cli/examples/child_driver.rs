@@ -112,6 +112,7 @@ async fn drive(
         still_valid: &|| invalid_at.is_none_or(|deadline| !deadline.is_past()),
         notice: &|notice: Notice| eprintln!("notice: {notice:?}: {notice}"),
         left_behind_grace: options.left_behind_grace,
+        grace_after_failure: options.left_behind_grace,
         is_finishing: &Cell::new(false),
         is_nested: false,
     };

@@ -16,9 +16,10 @@ pub(crate) struct HealthArgs {
     /// Resign if SCRIPT keeps failing
     ///
     /// The leader runs SCRIPT with /bin/sh for as long as COMMAND runs, even while COMMAND shuts
-    /// down. After --health-retries failures in a row, COMMAND receives TERM and, after --grace,
-    /// KILL. The leader then resigns, and waits at least one interval before it campaigns again.
-    /// Until the check has passed once, exit code 126 or 127 (not found) only prints a warning.
+    /// down. After --health-retries failures in a row, COMMAND receives TERM unless it has had
+    /// one, and KILL after --grace. The leader then resigns, and waits at least one interval before
+    /// it campaigns again. Until the check has passed once, exit code 126 or 127 (not found) only
+    /// prints a warning.
     #[arg(long, visible_alias = "health-check", value_name = "SCRIPT")]
     health_cmd: Option<String>,
     /// Pause before each check [default: 10s]

@@ -85,7 +85,9 @@ descendants outside the group, if it may signal them.
 
 A stop signal, a revocation, a loss or --max-hold ends the wait for the group
 early, and Ctrl-Z is ignored. The exit code is still the command's, except for
-79 after a loss and 130 after a Ctrl-C during that wait.
+79 after a loss and 130 after a Ctrl-C during that wait. After exit code 0, a
+first TERM or a revocation without --kill spares daemons. A loss, --max-hold,
+Ctrl-C or a second TERM stops them too.
 "
     ))
 }
@@ -112,10 +114,12 @@ check, it is at least --health-interval. The leader resigns first, so that anoth
 candidate can take over. `always` also campaigns after a success, with the delay.
 `never` exits after one term, with code 79 if it was lost or unhealthy.
 
-After Ctrl-C, `elect` exits when COMMAND does, unless COMMAND has read from the
-terminal or changed its settings. Only COMMAND then receives Ctrl-C. If it
-catches that, any exit code but 0 restarts it by default, so send TERM to
-`elect` instead.
+At a terminal, COMMAND can prompt, and only its process group receives Ctrl-C.
+If COMMAND dies of that, `elect` exits. If it catches Ctrl-C and fails, press
+Ctrl-C again during the delay, which then lasts at least 2s.
+
+Processes that COMMAND leaves in its group are stopped as under `run`, but get
+at most 1s before their TERM if COMMAND has failed.
 
 A store error at start-up is fatal (69 or 77). After that, a candidate waits
 for the store to recover. Library observers see --meta info=VALUE as the

@@ -43,6 +43,11 @@ pub(crate) struct Outcome {
     pub(crate) stopped_by_us: Option<StopReason>,
     /// Whether a signal to this process requested termination.
     pub(crate) end_requested: bool,
+    /// Whether a revoke stopped a command that had not already succeeded.
+    pub(crate) revoked: bool,
+    /// Whether the command had the terminal, which this process now has. The command may then have
+    /// caught a `^C` that this process never saw.
+    pub(crate) had_terminal: bool,
     /// How many processes had to be stopped after the command ended.
     pub(crate) left_behind: usize,
     /// The keyboard signal that ended the command. After cleaning up, the caller should raise it

@@ -29,7 +29,7 @@ use super::clock::Deadline;
 use super::platform::{Monitor, platform};
 use super::sys::{self, ChildSetup};
 use super::terminal::Terminal;
-use super::watchdog::{CommandCount, Watchdog};
+use super::watchdog::Watchdog;
 
 /// The running command; `supervise` takes it from here. It is killed if this process ends.
 #[derive(Debug)]
@@ -89,11 +89,7 @@ pub(crate) fn spawn(
 
     let mut terminal = Terminal::open();
     let hello_socket = watchdog.hello_socket().map_err(internal)?;
-    let lent_terminal = match watchdog.commands() {
-        CommandCount::One => terminal.as_mut().and_then(Terminal::lend_at_start),
-        // The wrapper must see `^C` itself, or it would restart a command that catches it.
-        CommandCount::Many => None,
-    };
+    let lent_terminal = terminal.as_mut().and_then(Terminal::lend_at_start);
     let environ = activation::redirect(&mut command);
     let setup = ChildSetup {
         control_socket: watchdog.control().as_raw_fd(),

@@ -161,11 +161,6 @@ impl Watchdog {
         self.pid
     }
 
-    /// Returns how many commands this watchdog supervises.
-    pub(super) fn commands(&self) -> CommandCount {
-        self.commands
-    }
-
     /// Returns the wrapper's socket, which the child must close.
     pub(super) fn control(&self) -> BorrowedFd<'_> {
         self.control.as_fd()

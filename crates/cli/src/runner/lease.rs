@@ -224,11 +224,6 @@ impl Lease<'_> {
         self.console.error(&message);
     }
 
-    /// Returns whether the command was signalled because of a revoke.
-    pub(super) fn is_revoked(&self) -> bool {
-        self.is_being_stopped_for(StopReason::Revoked)
-    }
-
     /// Returns whether the command is being stopped by force.
     fn is_being_stopped(&self) -> bool {
         self.stop.borrow().is_some_and(|stop| stop.reason != StopReason::Revoked)

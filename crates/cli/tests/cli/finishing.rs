@@ -128,11 +128,34 @@ fn group_of_a_killed_command_gets_no_time_to_finish() {
 }
 
 #[test]
+fn worker_of_a_failed_leader_does_not_get_the_whole_grace_period() {
+    let fixture = Fixture::new();
+    let command = ["--restart=never", "--", "sh", "-c", "sleep 100 & echo $! > pid; exit 3"];
+    let elect = fixture.start([&["elect", "job"][..], &LONG_GRACE, &command].concat());
+    assert_cut_short(elect, helper(&fixture), 3);
+}
+
+#[test]
+fn slow_filter_finishes_after_a_failed_run_or_a_successful_leader() {
+    for (command, code) in [("run", 3), ("elect", 0)] {
+        let fixture = Fixture::new();
+        let script = format!("(sleep 1.5; echo complete > output) & exit {code}");
+        let words = [&[command, "job"][..], &LONG_GRACE, &["--", "sh", "-c", &script]].concat();
+
+        assert_eq!(fixture.run(words).code, code);
+        assert_eq!(fixture.read("output"), "complete\n", "{command}");
+    }
+}
+
+#[test]
 fn leader_that_has_exited_is_not_unhealthy() {
     let fixture = Fixture::new();
     let check = ["--restart=never", "--health-cmd=[ ! -e pid ]", "--health-interval=100ms"];
     let options = [&check[..], &["--health-timeout=1m"], &LONG_GRACE].concat();
-    let (mut elect, _) = start(&fixture, "elect", &options);
+    // The checks can take longer than the second after which a failed leader's group gets TERM.
+    let script = format!("trap '' TERM; {SCRIPT}");
+    let words = [&["elect", "job"], &options[..], &["--", "bash", "-c", &script]].concat();
+    let mut elect = fixture.start(words);
     wait_for_stderr(&mut elect, "(3 of 3)");
 
     std::fs::remove_file(fixture.path("pid")).unwrap();

@@ -15,6 +15,7 @@ use crate::support::{Fixture, LIMIT, files};
 const FLOCK: &str = "flock ../lock";
 const RUN: &str = "../fencelock run job -q --ttl=5m --grace=1m --";
 const ELECT: &str = "../fencelock elect job -q --ttl=5m --grace=1m --restart=never --";
+const RESTARTING_ELECT: &str = "../fencelock elect job --restart=always --";
 
 const CTRL_C: Step = Type("\x03");
 const CTRL_Z: Step = Type("\x1a");
@@ -150,6 +151,10 @@ cases! {
     },
 
     prompt: Case { line: "$LOCK bash job", ..PROMPT },
+    prompt_that_cannot_be_suspended: Case {
+        line: "$LOCK bash -c 'trap \"\" TTIN TTOU; . ./job'",
+        ..PROMPT
+    },
     prompt_with_every_stream_redirected: Case { line: ": | $LOCK bash job 2>&1 | cat", ..PROMPT },
     prompt_in_a_command_substitution: Case { line: "text=$($LOCK bash job)", ..PROMPT },
     prompt_under_two_locks: Case { line: "$LOCK ../fencelock run inner -- bash job | cat", ..PROMPT },
@@ -261,8 +266,20 @@ fn start(case: &Case, wrapper: &str) -> (Fixture, Terminal) {
 
 #[test]
 fn ctrl_c_ends_elect_although_its_command_catches_it() {
-    let case = Case { line: "$LOCK bash job", job: CATCHES_CTRL_C, ..INTERRUPTED };
-    let found = observe(&case, "../fencelock elect job --restart=always --");
+    let case = Case {
+        line: "$LOCK bash job",
+        job: CATCHES_CTRL_C,
+        steps: &[See("started"), CTRL_C, See("again in 2s; Ctrl-C now quits"), CTRL_C],
+        ..PLAIN
+    };
+    let found = observe(&case, RESTARTING_ELECT);
+    assert_eq!((found["out"].as_str(), found["status"].as_str()), ("ran\n", "130\n"));
+}
+
+#[test]
+fn one_ctrl_c_ends_elect_if_its_command_has_no_terminal() {
+    let case = Case { line: "$LOCK bash job < /dev/null", job: CATCHES_CTRL_C, ..INTERRUPTED };
+    let found = observe(&case, RESTARTING_ELECT);
     assert_eq!((found["out"].as_str(), found["status"].as_str()), ("ran\n", "1\n"));
 }
 

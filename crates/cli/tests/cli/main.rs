@@ -8,6 +8,7 @@ mod cluster;
 mod connections;
 mod conventions;
 mod cron;
+mod daemons;
 mod descendants;
 mod doctor;
 mod elect;
@@ -47,6 +48,7 @@ mod standby;
 #[path = "../support/mod.rs"]
 mod support;
 mod systemd;
+mod terminal_pause;
 mod tls;
 mod tokens;
 mod top;

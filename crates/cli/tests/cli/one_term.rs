@@ -292,9 +292,29 @@ fn term_reaches_the_step_after_a_revoke_with_kill() {
     assert_next_step_gets_one_term(RUN_WITH_KILL, NEXT_STEP, Cause::Revoke, Cause::Term);
 }
 
+/// The step may be a clean-up, and a service that shuts down always fails its check.
 #[test]
-fn failed_health_check_reaches_the_step_after_a_term() {
-    assert_next_step_gets_one_term(ELECT, NEXT_STEP, Cause::Term, Cause::Unhealthy);
+fn failed_health_check_sends_only_kill_to_the_step_after_a_term() {
+    let jobs = [Cause::Term, Cause::Revoke].map(|first| {
+        let job = Job::start(ELECT, NEXT_STEP);
+        job.wait_for("first.pid");
+        job.stop(first);
+        job.wait_for("late.pid");
+        job.stop(Cause::Unhealthy);
+        job
+    });
+
+    for mut job in jobs {
+        assert_eq!(finish(&mut job.wrapper).code, 79);
+        assert_eq!(job.fixture.read("late"), "");
+        assert!(!process_exists(job.fixture.read("late.pid").trim().parse().unwrap()));
+    }
+}
+
+#[test]
+fn own_loss_of_a_nested_run_reaches_the_step_after_a_term() {
+    let nested = ["run", "outer", "--", env!("CARGO_BIN_EXE_fencelock"), "run"];
+    assert_next_step_gets_one_term(&nested, NEXT_STEP, Cause::Term, Cause::Loss);
 }
 
 #[test]

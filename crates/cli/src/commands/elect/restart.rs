@@ -37,7 +37,7 @@ impl Restart {
             || outcome.end_requested
             || outcome.stopped_by_us == Some(StopReason::WatchdogDied);
         let was_stopped = ended.lost
-            || ended.revoked
+            || outcome.revoked
             || outcome.stopped_by_us.is_some()
             || matches!(ended.released, Released::Expired | Released::Taken);
 
@@ -104,10 +104,12 @@ mod tests {
             status,
             stopped_by_us: None,
             end_requested: false,
+            revoked: false,
+            had_terminal: false,
             left_behind: 0,
             keyboard_signal: None,
         };
-        Ended { outcome, lost: false, revoked: false, released: Released::Held }
+        Ended { outcome, lost: false, released: Released::Held }
     }
 
     fn all(ended: &Ended) -> [Next; 3] {
@@ -130,7 +132,7 @@ mod tests {
         for status in [Status::Code(0), Status::Code(1)] {
             let mut stopped: [Ended; 4] = std::array::from_fn(|_| ended(status));
             stopped[0].lost = true;
-            stopped[1].revoked = true;
+            stopped[1].outcome.revoked = true;
             stopped[2].released = Released::Taken;
             stopped[3].outcome.stopped_by_us = Some(StopReason::Deadline);
             for ended in &stopped {
