@@ -252,7 +252,8 @@ impl Election {
     /// # Ok(()) }
     /// ```
     ///
-    /// In a spawned task, the closure owns what it uses:
+    /// In a spawned task, the closure owns what it uses. Await the task, with `select!` if the
+    /// program has other work. Otherwise an error such as a refused login ends it unnoticed:
     ///
     /// ```
     /// # #[tokio::main]

@@ -1,0 +1,153 @@
+"""Runs the manual's leader recipe on a thread, through the failures that it must survive."""
+
+import queue
+import runpy
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+import fencelock
+from examples import example_with, replace_once, save
+from servers import Redis, redis_server
+from support import LIMIT, eventually, waiting
+
+
+class Stop(threading.Event):
+    """Records the recipe's pauses, and shortens them."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.pauses: list[float | None] = []
+
+    def wait(self, timeout: float | None = None) -> bool:
+        self.pauses.append(timeout)
+        return super().wait(0.05)
+
+
+class Worker:
+    """The recipe with shorter times, and a record of its campaigns and terms."""
+
+    def __init__(self, server: Redis, folder: Path) -> None:
+        self.campaigns = 0
+        self.terms: set[int] = set()
+        self.faults: queue.SimpleQueue[Exception] = queue.SimpleQueue()
+        self.stop = Stop()
+
+        source = example_with("def lead")
+        source = replace_once(source, "ttl=10, wait=5", "ttl=3, wait=begin_campaign()")
+        source = replace_once(source, "timeout=1", "timeout=0.01")
+        hooks = {"print": self.work, "begin_campaign": self.begin_campaign}
+        recipe = runpy.run_path(save(source, server, folder), hooks)
+
+        self.locks: fencelock.Client = recipe["locks"]
+        self.thread = threading.Thread(target=recipe["lead"], args=[self.stop], daemon=True)
+
+    def begin_campaign(self) -> float:
+        """Returns the wait limit."""
+        self.campaigns += 1
+        return 1
+
+    def work(self, _: str, term: int) -> None:
+        self.terms.add(term)
+        if not self.faults.empty():
+            raise self.faults.get()
+
+    def await_terms(self, count: int) -> None:
+        eventually(lambda: len(self.terms) >= count or not self.thread.is_alive())
+        assert self.thread.is_alive()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        with self.locks:
+            self.thread.start()
+            try:
+                yield
+            finally:
+                self.stop.set()
+                self.thread.join(LIMIT)
+        assert not self.thread.is_alive()
+
+
+@pytest.fixture
+def server() -> Iterator[Redis]:
+    """A private server, because these tests disrupt it."""
+    with redis_server() as running:
+        yield running
+
+
+@pytest.fixture
+def url(server: Redis) -> str:
+    return server.url
+
+
+@pytest.fixture
+def worker(server: Redis, tmp_path: Path) -> Worker:
+    return Worker(server, tmp_path)
+
+
+def test_leads_again_after_logins_were_refused(
+    worker: Worker, server: Redis, caplog: pytest.LogCaptureFixture
+) -> None:
+    with worker.running():
+        worker.await_terms(1)
+
+        # The test's own connection stays logged in.
+        server.client.execute_command("ACL SETUSER default off")
+        server.client.client_kill_filter(user="default", skipme=True)
+        eventually(lambda: "Denied" in caplog.text or not worker.thread.is_alive())
+
+        server.client.execute_command("ACL SETUSER default on")
+        worker.await_terms(2)
+
+    assert set(worker.stop.pauses) == {1}
+
+
+def test_leads_again_after_its_work_failed(
+    worker: Worker, caplog: pytest.LogCaptureFixture
+) -> None:
+    worker.faults.put(RuntimeError("the job table is missing"))
+    with worker.running():
+        worker.await_terms(2)
+
+    assert "the job table is missing" in caplog.text
+    assert worker.stop.pauses == [1]
+
+
+def test_does_not_pause_after_busy(worker: Worker, other: fencelock.Client) -> None:
+    leader = other.lock("scheduler").acquire()
+    with worker.running():
+        eventually(lambda: worker.campaigns >= 2)
+        leader.release()
+        worker.await_terms(1)
+
+    assert not worker.stop.pauses
+
+
+def test_does_not_pause_after_a_loss(worker: Worker, server: Redis) -> None:
+    with worker.running():
+        worker.await_terms(1)
+        server.client.flushall()
+        worker.await_terms(2)
+
+    assert not worker.stop.pauses
+
+
+def test_close_ends_a_leader(worker: Worker) -> None:
+    with worker.running():
+        worker.await_terms(1)
+        worker.locks.close()
+        eventually(lambda: not worker.thread.is_alive())
+
+    assert not worker.stop.pauses
+
+
+def test_close_ends_a_standby(worker: Worker, other: fencelock.Client) -> None:
+    with other.lock("scheduler"), worker.running():
+        eventually(lambda: waiting(other, "scheduler"))
+        worker.locks.close()
+        eventually(lambda: not worker.thread.is_alive())
+
+    assert not worker.stop.pauses
