@@ -3,6 +3,7 @@
 use fencelock_testkit::process::Signal;
 use fencelock_testkit::{Process, eventually, process_exists};
 
+use crate::support::terminal::Terminal;
 use crate::support::{Fixture, LIMIT, finish, on_each_store};
 
 /// Exits with `$1`. It leaves a daemon, and a member of its group that runs `$2` on TERM.
@@ -33,7 +34,10 @@ impl<'a> Job<'a> {
     /// Returns once the script has exited with `code`.
     fn start(fixture: &'a Fixture, words: &[&str], code: &str, on_term: &str) -> Self {
         let script = ["--", "bash", "-c", SCRIPT, "bash", code, on_term];
-        let wrapper = fixture.start([words, &["job", "--ttl=20s", "--grace=9s"], &script].concat());
+        let mut command = fixture.command([words, &["job"], &script].concat());
+        // Unless a flag shortens it, the wait outlasts `LIMIT`, so that an ignored stop fails the test.
+        command.env("FENCELOCK_TTL", "10m").env("FENCELOCK_GRACE", "4m");
+        let wrapper = Process::spawn(command);
 
         let daemon = pid(fixture, "daemon");
         let leftover = pid(fixture, "leftover");
@@ -82,7 +86,7 @@ fn term_after_success_spares_it() {
 #[test]
 fn kill_of_a_leftover_that_survives_its_term_spares_it() {
     let fixture = Fixture::new();
-    let mut job = Job::start(&fixture, &["run"], "0", SURVIVES_TERM);
+    let mut job = Job::start(&fixture, &["run", "--grace=5s"], "0", SURVIVES_TERM);
     job.revoke();
     pid(&fixture, "survivor");
 
@@ -112,9 +116,31 @@ fn revoke_with_kill_stops_it_and_repeats_nothing() {
 #[test]
 fn loss_stops_it() {
     let fixture = Fixture::new();
-    let job = Job::start(&fixture, &["run"], "0", OBEYS_TERM);
+    let job = Job::start(&fixture, &["run", "--ttl=20s", "--grace=9s"], "0", OBEYS_TERM);
     assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
     assert_eq!(job.finish(), (79, Daemon::Stopped));
+}
+
+#[test]
+fn max_hold_stops_it() {
+    let fixture = Fixture::new();
+    // The stop begins after about 6 s, before the leftover's own KILL after 8 s.
+    let job = Job::start(&fixture, &["run", "--max-hold=10s", "--grace=4s"], "0", SURVIVES_TERM);
+    assert_eq!(job.finish(), (0, Daemon::Stopped));
+}
+
+#[test]
+fn ctrl_c_stops_it() {
+    let fixture = Fixture::new().set("FENCELOCK", env!("CARGO_BIN_EXE_fencelock"));
+    fixture.write("script", &format!("trap '' INT; {SCRIPT}"));
+    let terminal = Terminal::start_with(|shell| fixture.prepare(shell));
+    terminal
+        .type_in("\"$FENCELOCK\" run job --ttl=10m --grace=4m -- bash script 0 exit < /dev/null\n");
+    pid(&fixture, "leftover");
+
+    terminal.type_in("\x03");
+    let daemon = pid(&fixture, "daemon");
+    eventually(LIMIT, "the daemon ends", || !process_exists(daemon));
 }
 
 #[test]

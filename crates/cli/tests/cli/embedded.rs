@@ -1,5 +1,8 @@
 //! Tests basic locking on the embedded store.
 
+use std::fs::{self, File, Permissions};
+use std::os::unix::{fs::PermissionsExt as _, process::CommandExt as _};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use fencelock_testkit::{Process, eventually};
@@ -60,7 +63,7 @@ fn counter_loses_no_updates() {
     );
     let mut workers: Vec<Process> = (0..8)
         .map(|_| {
-            let mut command = std::process::Command::new("sh");
+            let mut command = Command::new("sh");
             fixture.prepare(&mut command);
             command.args(["-c", &worker]);
             Process::spawn(command)
@@ -76,7 +79,7 @@ fn counter_loses_no_updates() {
 #[test]
 fn standard_streams_pass_through() {
     let fixture = Fixture::new();
-    let mut command = std::process::Command::new("sh");
+    let mut command = Command::new("sh");
     fixture.prepare(&mut command);
     let program = env!("CARGO_BIN_EXE_fencelock");
     command.args(["-c", &format!("printf 'a\\0b' | {program} run x -v -- cat")]);
@@ -180,16 +183,14 @@ fn renewals_keep_the_lock_beyond_its_ttl() {
 
 #[test]
 fn waiter_survives_a_sandbox_that_forbids_chown() {
-    use std::os::unix::{fs::PermissionsExt as _, process::CommandExt as _};
-
     const NOBODY: u32 = 65_534;
     let folder = tempfile::tempdir().unwrap();
-    std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o777)).unwrap();
+    fs::set_permissions(folder.path(), Permissions::from_mode(0o777)).unwrap();
 
     let acquire = || {
         // Another user may have no access to the folder of the program, so it is passed as a stream.
-        let program = std::fs::File::open(env!("CARGO_BIN_EXE_fencelock")).unwrap();
-        let mut command = std::process::Command::new("/proc/self/fd/0");
+        let program = File::open(env!("CARGO_BIN_EXE_fencelock")).unwrap();
+        let mut command = Command::new("/proc/self/fd/0");
         command.stdin(program).env_clear().current_dir(folder.path());
         command.args(["acquire", "job", "--no-config", "--store=sqlite:db", "--ttl=10m", "-w3s"]);
         // Under root, SQLite itself calls `fchown`.

@@ -227,6 +227,8 @@ async fn a_try_that_loses_the_race_for_a_free_row_needs_no_transaction_needs_pos
              (SELECT record FROM fencelock_locks WHERE name = 'template') WHERE name = '{lock}'"
         );
         let winner = OpenTransaction::after(&server, &grant);
+        // An earlier attempt's wait for its row would otherwise count as a slow route.
+        let _ = inspect(&store, "template").await;
 
         let race = async {
             let request = request(&lock);
@@ -256,4 +258,22 @@ async fn an_unknown_name_takes_a_transaction_while_the_route_is_slow_needs_postg
     proxy.heal();
     let attempt = async |number| Path::of(&server, take(&store, &format!("job:{number}"))).await;
     let _ = Path::OneStatement.reach(attempt).await;
+}
+
+/// A delay in front of the pooler stands in for its queue, whose length a test cannot control.
+#[tokio::test]
+#[ignore = "needs PgBouncer"]
+async fn a_changed_row_gets_no_second_statement_while_the_pool_is_full_needs_pgbouncer() {
+    let server = logging_server();
+    let pooler = PgBouncer::start(&server);
+    let proxy = Proxy::before_stream(pooler.port());
+    let ours = ready(store_behind(&proxy)).await;
+    for client in [&ours, &store(&server.url())] {
+        let (token, _) = take(client, "job").await;
+        assert_eq!(release(client, "job", token).await, Released::Held);
+    }
+
+    proxy.delay_replies(Duration::from_millis(300));
+    let (path, _) = Path::of(&server, take(&ours, "job")).await;
+    assert_eq!(path, Path::Transaction);
 }

@@ -91,7 +91,7 @@ async fn requests_take_the_expected_round_trips_needs_pgbouncer() {
 }
 
 async fn check_cases(server: &Postgres, url: &str, route: Route) {
-    // A store goes by its fastest reply. Load cannot undo a fast one, or shorten a proxy's delay.
+    // The limit of 10 ms applies to a store's fastest reply, so load cannot change its route.
     let ours = if route == Route::Distant { store(url) } else { ready(store(url)).await };
     let clients = Clients { server, url, ours, other: store(url) };
     let _ = take(&clients.ours, "first").await;
