@@ -36,10 +36,9 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    fn open(py: Python<'_>, settings: &Settings) -> PyResult<Local<Arc<Self>>> {
+    fn open(py: Python<'_>, settings: &Settings) -> Result<Local<Arc<Self>>, fencelock::Error> {
         // The process's log must exist first, because building a client can warn.
-        let client = settings.build(Process::current(py));
-        let client = client.map_err(|failure| error::convert(py, &failure))?;
+        let client = settings.build(Process::current(py))?;
         Ok(Self::of(py, client, settings.password_source))
     }
 
@@ -102,7 +101,7 @@ impl Client {
             let session = if uses_test_store {
                 Session::of(py, TestStore::new().client(), None)
             } else {
-                Session::open(py, &self.settings)?
+                Session::open(py, &self.settings).map_err(|failure| error::convert(py, &failure))?
             };
             *locked(&self.session) = Some(session);
         }
@@ -119,7 +118,8 @@ impl Client {
 impl Client {
     #[new]
     fn new(py: Python<'_>, settings: Settings) -> PyResult<Self> {
-        let session = Session::open(py, &settings)?;
+        let session = Session::open(py, &settings);
+        let session = session.map_err(|failure| error::convert_for_connect(py, &failure))?;
         let display =
             session.get().map(|session| session.client.store_display()).unwrap_or_default();
         let store = Arc::new(StoreId { display, namespace: settings.namespace() });

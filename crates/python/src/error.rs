@@ -2,7 +2,7 @@
 
 use std::{error::Error as _, iter};
 
-use fencelock::{Error, ErrorKind, LossReason, error::RetryAdvice};
+use fencelock::{Error, ErrorKind, LossReason, error::RetryAdvice, store::StoreError};
 use pyo3::{exceptions::PyValueError, prelude::*};
 
 use crate::{inspection, package};
@@ -31,6 +31,7 @@ pub(crate) fn convert(py: Python<'_>, error: &Error) -> PyErr {
     }
 
     let class = match error.kind() {
+        ErrorKind::Config if is_store_failure(error) => "Misconfigured",
         ErrorKind::Config => return PyValueError::new_err(message),
         ErrorKind::WaitExpired => "Busy",
         ErrorKind::Denied => "Denied",
@@ -50,6 +51,19 @@ pub(crate) fn convert(py: Python<'_>, error: &Error) -> PyErr {
         Ok(()) => converted,
         Err(failure) => failure,
     }
+}
+
+/// Converts an error of `connect`, which checks its arguments without contacting the store.
+pub(crate) fn convert_for_connect(py: Python<'_>, error: &Error) -> PyErr {
+    match error.kind() {
+        ErrorKind::Config => PyValueError::new_err(message_with_causes(error)),
+        _ => convert(py, error),
+    }
+}
+
+fn is_store_failure(error: &Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<StoreError>());
+    cause.is_some_and(|cause| !cause.is_invalid_argument())
 }
 
 fn message_with_causes(error: &Error) -> String {

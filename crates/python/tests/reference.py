@@ -12,7 +12,17 @@ from typing import cast
 import griffe
 import griffe2md
 
-ERRORS = ["Error", "Busy", "Lost", "Unavailable", "Denied", "Unsupported", "AlreadyHeld", "Closed"]
+ERRORS = [
+    "Error",
+    "Busy",
+    "Lost",
+    "Unavailable",
+    "Denied",
+    "Misconfigured",
+    "Unsupported",
+    "AlreadyHeld",
+    "Closed",
+]
 SECTIONS = {
     "Clients": ["connect", "Client"],
     "Locks": ["Lock", "RwLock", "Guard"],

@@ -128,7 +128,7 @@ impl Quorum {
             ttl.as_duration(),
             self.max_ttl.as_duration()
         );
-        Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message))
+        Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message).invalid_argument())
     }
 
     /// Returns the per-node deadline for a request sent at `now`.

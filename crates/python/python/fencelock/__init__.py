@@ -16,7 +16,17 @@ import sys
 from . import _arguments, _log, _loops, _native, _password
 from . import testing as testing
 from ._client import Client, connect
-from ._errors import AlreadyHeld, Busy, Closed, Denied, Error, Lost, Unavailable, Unsupported
+from ._errors import (
+    AlreadyHeld,
+    Busy,
+    Closed,
+    Denied,
+    Error,
+    Lost,
+    Misconfigured,
+    Unavailable,
+    Unsupported,
+)
 from ._holder import Details, Holder, Waiter
 from ._lock import Guard, Lock, RwLock
 from ._native import __version__
@@ -33,6 +43,7 @@ __all__ = [
     "Holder",
     "Lock",
     "Lost",
+    "Misconfigured",
     "RwLock",
     "Unavailable",
     "Unsupported",

@@ -63,6 +63,14 @@ class Denied(Error):
     """Authentication failed, or a required permission is missing."""
 
 
+class Misconfigured(Error, ValueError):
+    """The store cannot be used with this client's settings.
+
+    For example, its database does not exist, or its certificate is not trusted. The same call may
+    succeed once an operator has corrected that. This is also a `ValueError`.
+    """
+
+
 class Unsupported(Error, ValueError):
     """The store or dialect does not support this kind of lock or option.
 
