@@ -361,3 +361,26 @@ fn the_third_unconfirmed_grant_ends_the_wait() {
     let resumes = ended.stderr.matches("waiting again").count();
     assert_eq!((ended.code, resumes), (79, 2), "{ended:?}");
 }
+
+#[test]
+fn only_a_queued_command_outlasts_a_missing_replica() {
+    let service = Replicated::without_sentinels(1);
+    let [primary, replica] = service.servers() else { panic!("expected two servers") };
+    let direct = Fixture::on(primary);
+    let token = direct.acquire(&["job", "--ttl=10m"]);
+    let fixture = Fixture::at(&format!("{}?replicas=1&{PATIENT}", primary.url()));
+    let mut queued = fixture.start(["run", "job", "--", "true"]);
+    wait_for_stderr(&mut queued, "waiting");
+
+    replica.freeze();
+    assert_eq!(direct.run(["release", "job", "--token", &token]).code, 0);
+    // Each takes two seconds to fail. If one took 30, the queued command would give up too.
+    for command in ["run", "elect", "run"] {
+        let ended = fixture.run([command, "other", "--", "true"]);
+        assert_eq!(ended.code, 69, "{ended:?}");
+    }
+
+    replica.resume();
+    let ended = finish(&mut queued);
+    assert_eq!(ended.code, 0, "{ended:?}");
+}

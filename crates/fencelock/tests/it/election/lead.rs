@@ -227,9 +227,9 @@ async fn transient_errors_are_retried_and_permanent_ones_returned() {
         sim.faulty.inject_all(Some(Fault::Fail(kind)));
         let election = sim.client.election("job");
         let task = tokio::spawn(async move { election.lead("a", |_| async { Break(()) }).await });
-        // A plain mutex would give up after two seconds of these errors.
-        let end = sim.clock.now().saturating_add(secs(8));
-        sim.advance_in_steps(millis(200), secs(9), "eight seconds pass", || {
+        // A plain mutex would give up within 30 seconds of these errors.
+        let end = sim.clock.now().saturating_add(secs(40));
+        sim.advance_in_steps(millis(500), secs(41), "forty seconds pass", || {
             assert!(!task.is_finished(), "{kind:?} ended the loop");
             sim.clock.now() >= end
         })

@@ -42,6 +42,24 @@ async fn explicit_wait_outlasts_rejected_grants() {
 }
 
 #[tokio::test]
+async fn only_a_served_client_waits_30_seconds_for_acknowledgements() {
+    for (sim, kind, patience) in [
+        (Simulation::connected().await, StoreErrorKind::NotAcknowledged, secs(30)),
+        (Simulation::connected().await, StoreErrorKind::Full, secs(2)),
+        (Simulation::new(), StoreErrorKind::NotAcknowledged, secs(2)),
+    ] {
+        sim.faulty.inject_all(Some(Fault::Fail(kind)));
+        let began = sim.clock.now();
+        let waiter = start(sim.mutex("job"));
+
+        let limit = patience + secs(3);
+        sim.advance_in_steps(millis(250), limit, "the wait ends", || waiter.is_finished()).await;
+        assert!(waiter.await.unwrap().is_err());
+        assert!(sim.clock.now().saturating_since(began) >= patience, "{kind:?}");
+    }
+}
+
+#[tokio::test]
 async fn expired_wait_reports_repeatedly_missed_turns() {
     for (missed, advice) in [(1, "wait longer"), (2, "use a longer ttl")] {
         for polls in [false, true] {
