@@ -1,5 +1,7 @@
 //! Exports lock metrics in the Prometheus format.
 //!
+//! Version 0.19 of the exporter needs Fencelock's `metrics-0_25` feature.
+//!
 //! `cargo run -p fencelock --example metrics [STORE]`
 
 use fencelock::Attempt;

@@ -5,7 +5,7 @@
 //! tracing subscriber.
 #![cfg(all(
     target_os = "linux",
-    feature = "metrics",
+    feature = "metrics-0_25",
     feature = "quorum",
     feature = "redis",
     feature = "sqlite",

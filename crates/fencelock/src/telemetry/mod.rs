@@ -14,7 +14,7 @@
 mod metrics;
 mod spans;
 
-#[cfg(feature = "metrics")]
+#[cfg(any(feature = "metrics", feature = "metrics-0_25"))]
 pub use self::metrics::describe_metrics;
 pub(crate) use self::{
     metrics::{Class, Meter, MeterCell, Timer, Waiting},

@@ -9,6 +9,7 @@ mod capture;
 mod long_wait;
 mod metric_docs;
 mod metric_values;
+mod metric_versions;
 mod scrape;
 mod secrets;
 mod spans;

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus_0_18::{PrometheusBuilder, PrometheusHandle};
 
 /// Installs the global recorder once. Call this before recording any metric.
 pub(crate) fn install() -> &'static PrometheusHandle {

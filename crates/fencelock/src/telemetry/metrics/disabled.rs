@@ -1,4 +1,4 @@
-//! No-op metrics, used without the `metrics` feature.
+//! No-op metrics, used if no version of the `metrics` crate is enabled.
 
 use std::time::Duration;
 

@@ -15,9 +15,23 @@ use fencelock_store::{
     Clock,
     rt::{self, IgnorePoison},
 };
-use metrics::{
-    Gauge, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
-};
+
+/// Runs `$body` once for each enabled version of the `metrics` crate, which it calls `facade`. Each
+/// version has a recorder of its own.
+macro_rules! in_each_version {
+    ($body:block) => {
+        #[cfg(feature = "metrics")]
+        quietly(|| {
+            use metrics as facade;
+            $body
+        });
+        #[cfg(feature = "metrics-0_25")]
+        quietly(|| {
+            use metrics_0_25 as facade;
+            $body
+        });
+    };
+}
 
 /// A label for locks that are counted together.
 #[derive(Clone, Copy, Debug)]
@@ -54,20 +68,25 @@ impl Meter {
     /// Records a hold time with the meter that `ended` returns.
     pub(crate) fn held(ended: impl FnOnce() -> (Self, Duration)) {
         let (Self { class, store }, span) = ended();
-        quietly(|| histogram!(HOLD, "class" => class, "store" => store).record(span));
+        in_each_version!({
+            facade::histogram!(HOLD, "class" => class, "store" => store).record(span);
+        });
     }
 
     pub(crate) fn lost(self, reason: LossReason) {
         let Self { class, store } = self;
         let reason = reason_of(reason);
-        quietly(|| {
-            counter!(LOST, "class" => class, "store" => store, "reason" => reason).increment(1);
+        in_each_version!({
+            facade::counter!(LOST, "class" => class, "store" => store, "reason" => reason)
+                .increment(1);
         });
     }
 
     pub(crate) fn renewal_failed(self) {
         let Self { class, store } = self;
-        quietly(|| counter!(RENEW_FAILURES, "class" => class, "store" => store).increment(1));
+        in_each_version!({
+            facade::counter!(RENEW_FAILURES, "class" => class, "store" => store).increment(1);
+        });
     }
 
     pub(crate) fn clock_stepped(self, step: ClockStep) {
@@ -76,8 +95,8 @@ impl Meter {
             _ => "back",
         };
         let store = self.store;
-        quietly(|| {
-            counter!(CLOCK_STEPS, "store" => store, "direction" => direction).increment(1);
+        in_each_version!({
+            facade::counter!(CLOCK_STEPS, "store" => store, "direction" => direction).increment(1);
         });
     }
 }
@@ -124,8 +143,8 @@ impl Timer {
 
         let Meter { class, store } = self.meter;
         let span = self.clock.now().saturating_since(self.began);
-        quietly(|| {
-            histogram!(ACQUIRE, "class" => class, "store" => store, "outcome" => outcome)
+        in_each_version!({
+            facade::histogram!(ACQUIRE, "class" => class, "store" => store, "outcome" => outcome)
                 .record(span);
         });
     }
@@ -133,30 +152,38 @@ impl Timer {
 
 /// Counts as one waiter until dropped.
 pub(crate) struct Waiting {
-    /// The gauge that was incremented. A recorder installed later has a different one.
-    gauge: Option<Gauge>,
+    decrements: Vec<Decrement>,
     process: Process,
 }
+
+/// Lowers a gauge that was incremented. A recorder installed later has a different one.
+type Decrement = Box<dyn Fn() + Send + Sync>;
 
 impl Waiting {
     pub(crate) fn begin(meter: Meter) -> Self {
         let Meter { class, store } = meter;
-        quietly(|| counter!(CONTENDED, "class" => class, "store" => store).increment(1));
-
-        let raised = quietly(|| {
-            let gauge = gauge!(WAITERS, "class" => class, "store" => store);
-            gauge.increment(1.0);
-            gauge
+        in_each_version!({
+            facade::counter!(CONTENDED, "class" => class, "store" => store).increment(1);
         });
-        Self { gauge: raised, process: Process::this() }
+
+        let mut decrements: Vec<Decrement> = Vec::new();
+        in_each_version!({
+            let gauge = facade::gauge!(WAITERS, "class" => class, "store" => store);
+            gauge.increment(1.0);
+            decrements.push(Box::new(move || gauge.decrement(1.0)));
+        });
+        Self { decrements, process: Process::this() }
     }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        let Some(gauge) = self.gauge.take() else { return };
-        if !self.process.is_another() {
-            quietly(|| gauge.decrement(1.0));
+        if self.process.is_another() {
+            return;
+        }
+
+        for decrement in &self.decrements {
+            quietly(decrement);
         }
     }
 }
@@ -176,7 +203,7 @@ impl Process {
     }
 }
 
-/// Registers help text for each metric with the installed recorder.
+/// Registers help text for each metric with the recorder of each enabled version of `metrics`.
 ///
 /// Call this once after installing a recorder. Metrics are recorded the same way without it.
 /// `docs/reference/metrics.md` lists them.
@@ -188,15 +215,17 @@ impl Process {
 /// fencelock::config::describe_metrics();
 /// ```
 pub fn describe_metrics() {
-    use metrics::Unit;
+    in_each_version!({
+        use facade::Unit;
 
-    describe_histogram!(ACQUIRE, Unit::Seconds, "Duration of acquire calls");
-    describe_histogram!(HOLD, Unit::Seconds, "Time from grant to release or loss");
-    describe_counter!(CONTENDED, "Acquires that found the lock busy");
-    describe_gauge!(WAITERS, "Callers in this process waiting for a lock");
-    describe_counter!(LOST, "Leases lost while held");
-    describe_counter!(RENEW_FAILURES, "Renewal requests that failed");
-    describe_counter!(CLOCK_STEPS, "Detected steps of the store's clock");
+        facade::describe_histogram!(ACQUIRE, Unit::Seconds, "Duration of acquire calls");
+        facade::describe_histogram!(HOLD, Unit::Seconds, "Time from grant to release or loss");
+        facade::describe_counter!(CONTENDED, "Acquires that found the lock busy");
+        facade::describe_gauge!(WAITERS, "Callers in this process waiting for a lock");
+        facade::describe_counter!(LOST, "Leases lost while held");
+        facade::describe_counter!(RENEW_FAILURES, "Renewal requests that failed");
+        facade::describe_counter!(CLOCK_STEPS, "Detected steps of the store's clock");
+    });
 }
 
 const ACQUIRE: &str = "fencelock_acquire_seconds";
@@ -208,8 +237,8 @@ const RENEW_FAILURES: &str = "fencelock_renew_failures_total";
 const CLOCK_STEPS: &str = "fencelock_clock_steps_total";
 
 /// A recorder is the user's code: its panic must not stop the renewal of leases, nor a release.
-fn quietly<T>(record: impl FnOnce() -> T) -> Option<T> {
-    panic::catch_unwind(AssertUnwindSafe(record)).ok()
+fn quietly(record: impl FnOnce()) {
+    let _already_reported = panic::catch_unwind(AssertUnwindSafe(record));
 }
 
 /// Derives the `store` label from the store's display name.

@@ -1,13 +1,13 @@
-//! Metrics recorded through the `metrics` crate (feature `metrics`).
+//! Metrics recorded through the `metrics` crate (features `metrics` and `metrics-0_25`).
 
-#[cfg(not(feature = "metrics"))]
+#[cfg(not(any(feature = "metrics", feature = "metrics-0_25")))]
 mod disabled;
-#[cfg(feature = "metrics")]
+#[cfg(any(feature = "metrics", feature = "metrics-0_25"))]
 mod enabled;
 
-#[cfg(not(feature = "metrics"))]
+#[cfg(not(any(feature = "metrics", feature = "metrics-0_25")))]
 pub(crate) use self::disabled::{Class, Meter, MeterCell, Timer, Waiting};
-#[cfg(feature = "metrics")]
+#[cfg(any(feature = "metrics", feature = "metrics-0_25"))]
 pub use self::enabled::describe_metrics;
-#[cfg(feature = "metrics")]
+#[cfg(any(feature = "metrics", feature = "metrics-0_25"))]
 pub(crate) use self::enabled::{Class, Meter, MeterCell, Timer, Waiting};
