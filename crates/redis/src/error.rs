@@ -141,6 +141,9 @@ pub(crate) fn from_server(code: &str, text: &str, at: &str) -> Failure {
         _ if text.contains("AUTH") && text.contains("without any password configured") => {
             (Denied, format!("{at} has no password configured for this user; omit the password"))
         }
+        _ if text.starts_with("unknown command 'SENTINEL'") => {
+            (Config, format!("{at} names a server that is not a Sentinel; check its port"))
+        }
         _ if text.contains("unknown command") => (
             Config,
             format!(
@@ -294,10 +297,10 @@ pub(crate) enum Credentials {
 /// Classifies a failed connection attempt.
 pub(crate) fn from_connect(error: &redis::RedisError, at: &str, given: Credentials) -> Failure {
     let text = error.detail().unwrap_or_default();
-    let mut failure = match error.code() {
+    let mut failure = match error.code().map(|code| unwrap_login_error(code, text)) {
         // A server that supports `HELLO` would have checked the password in it.
-        Some("NOAUTH") if given == Credentials::Given => from_server("NOPROTO", "", at),
-        Some(code) => from_server(code, text, at),
+        Some(("NOAUTH", _)) if given == Credentials::Given => from_server("NOPROTO", "", at),
+        Some((code, text)) => from_server(code, text, at),
         None => match error.kind() {
             redis::ErrorKind::Io => unreachable(at, &error.to_string()),
             redis::ErrorKind::InvalidClientConfig => Failure {
@@ -315,6 +318,16 @@ pub(crate) fn from_connect(error: &redis::RedisError, at: &str, given: Credentia
     // Only the handshake was sent.
     failure.outcome = Outcome::NotDone;
     failure
+}
+
+/// Returns the code and text of a failed login, without the `ERR` in which some providers wrap them.
+pub(crate) fn unwrap_login_error<'a>(code: &'a str, text: &'a str) -> (&'a str, &'a str) {
+    let (inner, rest) = text.split_once(' ').unwrap_or((text, ""));
+    if code == "ERR" && matches!(inner, "WRONGPASS" | "NOAUTH") {
+        return (inner, rest);
+    }
+
+    (code, text)
 }
 
 pub(crate) fn unreachable(at: &str, cause: &str) -> Failure {

@@ -8,9 +8,10 @@ use std::path::PathBuf;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose,
-    SanType, date_time_ymd,
+    SanType, SigningKey as _, date_time_ymd,
 };
 use tempfile::TempDir;
+use x509_cert::der::{Decode as _, Encode as _, asn1::BitString};
 
 /// A certificate authority, and a directory with the certificates that it has issued.
 #[derive(Debug)]
@@ -81,6 +82,27 @@ impl Authority {
             let name = host.try_into().expect("a host name");
             params.subject_alt_names = vec![SanType::DnsName(name)];
         })
+    }
+
+    /// Issues a client certificate of X.509 version 1, as `openssl x509 -req` did before OpenSSL 3.2.
+    #[must_use]
+    pub fn issue_version_1(&self, name: &str) -> Certificate {
+        let files = self.issue_with(name, |_| {});
+        let text = fs::read(&files.certificate).expect("the certificate was written");
+        let block = pem::parse(text).expect("valid PEM");
+        let mut certificate =
+            x509_cert::Certificate::from_der(block.contents()).expect("valid DER");
+
+        // rcgen writes only version 3, so its certificate is changed and signed again.
+        certificate.tbs_certificate.version = x509_cert::Version::V1;
+        certificate.tbs_certificate.extensions = None;
+        let signed_part = certificate.tbs_certificate.to_der().expect("valid fields");
+        let signature = self.issuer.key().sign(&signed_part).expect("a signature");
+        certificate.signature = BitString::from_bytes(&signature).expect("a short signature");
+
+        let block = pem::Pem::new(block.tag(), certificate.to_der().expect("valid fields"));
+        fs::write(&files.certificate, pem::encode(&block)).expect("a file for the certificate");
+        files
     }
 
     fn issue_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Certificate {

@@ -197,8 +197,13 @@ impl RedisServer {
     /// Panics if the server was started without [`RedisServerBuilder::tls`].
     #[must_use]
     pub fn tls_url(&self) -> String {
-        let port = self.tls_port.as_ref().expect("started with `.tls(..)`").port();
-        format!("rediss://localhost:{port}/0")
+        format!("rediss://localhost:{}/0", self.tls_port())
+    }
+
+    /// Returns the port of [`tls_url`](Self::tls_url), and panics as that does.
+    #[must_use]
+    pub fn tls_port(&self) -> u16 {
+        self.tls_port.as_ref().expect("started with `.tls(..)`").port()
     }
 
     /// Returns the URL of the unix socket for the default user.

@@ -108,6 +108,13 @@ pub(crate) fn without_password(url: &str) -> String {
     without_query(&format!("{scheme}://{rest}"))
 }
 
+/// Returns whether a valid URL has the store's own password, as opposed to a Sentinel's or a key's.
+pub(crate) fn has_store_password(url: &str) -> bool {
+    let (address, query) = split_query(url);
+    let is_password = |pair: &str| pair.starts_with("pass=") || pair.starts_with("password=");
+    without_password(address) != address || query.split('&').any(is_password)
+}
+
 /// Finds the `@` that ends the credentials in `rest`, the part of `url` after `://`.
 fn credentials_end(url: &str, rest: &str) -> Option<usize> {
     // An `@` in the path or in an option does not count. libpq allows `?` and `#` in a password.

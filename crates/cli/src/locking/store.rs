@@ -16,7 +16,7 @@ use fencelock::{
 
 use crate::base::console::Console;
 use crate::base::failure::Failure;
-use crate::base::redact::{is_postgres, without_lone_user, without_password};
+use crate::base::redact::{has_store_password, is_postgres, without_lone_user, without_password};
 use crate::settings::{Config, Dialect, Origin, Settings, Sourced, sqlite_path};
 
 /// A store that was chosen and not yet opened.
@@ -338,7 +338,7 @@ impl Store {
         }
 
         password::assign(&mut self.nodes, &source, origin)?;
-        let has_both = |node: &Node| node.password.is_some() && password::has_password(&node.url);
+        let has_both = |node: &Node| node.password.is_some() && has_store_password(&node.url);
         if self.nodes.iter().any(has_both) {
             self.password_override = Some(origin.clone());
         }

@@ -1,7 +1,10 @@
 //! Tests passwords and rotating credentials.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU32, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -81,6 +84,27 @@ async fn lagging_provider_is_transient_in_every_topology() {
         assert!(error.to_string().contains("the current password"), "{url}: {error}");
         rotate("new");
         let _ = take(&store, &url, token()).await;
+    }
+}
+
+/// The server is a stand-in, because only hosted services wrap the code.
+#[tokio::test]
+async fn rejection_that_is_wrapped_in_err_fetches_the_password_again() {
+    let rejection = "ERR WRONGPASS invalid username-password pair";
+    for (reply, is_denied) in [(rejection, true), ("ERR quota exceeded", false)] {
+        let server = FakeServer::start_with_scripted_handshake(move |_| Reply::error(reply));
+        let fetches = AtomicU32::new(0);
+        let provider = CredentialsProvider::new(move || {
+            let password = format!("password-{}", fetches.fetch_add(1, Ordering::Relaxed));
+            async move { Ok::<_, String>(Credentials::new(password)) }
+        });
+        let store = builder(&server.url()).credentials(provider).build().expect("valid settings");
+
+        let error = store.connect(soon(&store)).await.expect_err("every login fails");
+        assert_eq!(error.kind() == StoreErrorKind::Denied, is_denied, "{error}");
+
+        let sent = server.take_requests().concat();
+        assert_eq!(sent.contains(&b"password-1".to_vec()), is_denied, "{reply}");
     }
 }
 

@@ -44,9 +44,17 @@ pub(crate) fn explain(
         }
         None if was_cut_off(error) => {
             let kind = StoreErrorKind::Unavailable;
-            let description =
-                format!("{at} closed the connection during the TLS handshake; {client_cert_hint}");
-            Some(Failure { kind, cause: error.to_string(), ..unusable(description) })
+            let description = format!(
+                "{at} closed the connection during the TLS handshake; it may have reached its \
+                 connection limit (maxclients), or {client_cert_hint}"
+            );
+            // A full server hangs up before it can say so, and is worth waiting for.
+            Some(Failure {
+                kind,
+                cause: error.to_string(),
+                is_answered: true,
+                ..unusable(description)
+            })
         }
         None => None,
     }

@@ -20,7 +20,7 @@ use rustls::{
     client::WebPkiServerVerifier,
     crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
-    sign::CertifiedKey,
+    sign::{CertifiedKey, SigningKey, SingleCertAndKey},
 };
 
 pub(crate) use self::{
@@ -122,17 +122,12 @@ impl Tls {
         let mut settings = match &self.identity {
             None => builder.with_no_client_auth(),
             Some(identity) => {
-                let (chain, key) = identity.read(&provider)?;
-                builder.with_client_auth_cert(chain, key).map_err(|error| {
-                    let path = &identity.certificate;
-                    format!("cannot use the certificate in {path}: {error}")
-                })?
+                let identity = SingleCertAndKey::from(identity.read(&provider)?);
+                builder.with_client_cert_resolver(Arc::new(identity))
             }
         };
 
         if self.accepts_any {
-            // The server name would not be verified.
-            settings.enable_sni = false;
             settings
                 .dangerous()
                 .set_certificate_verifier(Arc::new(no_verify::NoVerifier(provider)));
@@ -181,19 +176,33 @@ fn redis_py_accepts_any<'u>(
 type Chain = Vec<CertificateDer<'static>>;
 
 impl Identity {
-    fn read(&self, provider: &CryptoProvider) -> Result<(Chain, PrivateKeyDer<'static>), String> {
+    fn read(&self, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
         let chain = self.certificate.read(certificates_in)?;
         let key = self.key.read(|pem| {
             let key = PrivateKeyDer::from_pem_slice(pem);
             key.map_err(|_| "no private key (passphrase-protected keys are not supported)")
         })?;
+        let key = provider
+            .key_provider
+            .load_private_key(key)
+            .map_err(|error| format!("cannot use the key in {}: {error}", self.key))?;
 
-        if CertifiedKey::from_der(chain.clone(), key.clone_key(), provider).is_ok() {
-            return Ok((chain, key));
+        if chain.first().is_some_and(|certificate| is_key_of(certificate, &*key)) {
+            return Ok(CertifiedKey::new(chain, key));
         }
         let Self { certificate, key } = self;
         Err(format!("the key in {key} does not match the certificate in {certificate}"))
     }
+}
+
+/// Returns whether `certificate` contains the public half of `key`.
+///
+/// rustls's own check cannot parse X.509 version 1, which `openssl x509 -req` can produce. This one
+/// only serves to report a mix-up early, because the server verifies the pair.
+fn is_key_of(certificate: &[u8], key: &dyn SigningKey) -> bool {
+    // A provider need not reveal the public key.
+    let Some(public) = key.public_key() else { return true };
+    certificate.windows(public.len()).any(|part| part == &*public)
 }
 
 /// The authorities that the system trusts.

@@ -99,7 +99,9 @@ async fn authenticate(
 
     match rt::timeout(reply_timeout(&url.network), reply).await {
         Some(Ok(Value::ServerError(refused))) => {
-            Err(error::from_server(refused.code(), "", "the server").message)
+            let text = refused.details().unwrap_or_default();
+            let (code, _) = error::unwrap_login_error(refused.code(), text);
+            Err(error::from_server(code, "", "the server").message)
         }
         Some(Ok(_)) => Ok(credentials.refresh_at),
         Some(Err(_)) | None => Err("the server did not reply".to_owned()),

@@ -18,11 +18,6 @@ fn tls_query(authority: &Authority, certificate: &Certificate) -> String {
     format!("ca={}&cert={}&key={}", ca.display(), cert.display(), key.display())
 }
 
-fn tls_port(server: &RedisServer) -> String {
-    let url = server.tls_url();
-    url.trim_start_matches("rediss://localhost:").trim_end_matches("/0").to_owned()
-}
-
 /// Runs a lock's lifecycle over TLS, and checks that another authority's certificate is rejected.
 async fn assert_mutual_tls(at: &str, authority: &Authority, server: &RedisServer) {
     let (ours, other) = (authority.issue(), Authority::new());
@@ -35,7 +30,7 @@ async fn assert_mutual_tls(at: &str, authority: &Authority, server: &RedisServer
         assert!(store.to_string().starts_with("rediss+"), "{store}");
         let clients = String::from_utf8_lossy(&client_list(server)).into_owned();
         let ours: Vec<_> = clients.lines().filter(|line| line.contains("user=app")).collect();
-        let port = format!("laddr=127.0.0.1:{} ", tls_port(server));
+        let port = format!("laddr=127.0.0.1:{} ", server.tls_port());
         assert!(!ours.is_empty() && ours.iter().all(|line| line.contains(&port)), "{ours:?}");
     }
     let untrusted =
@@ -60,13 +55,13 @@ async fn sentinel_and_primary_use_mutual_tls() {
             .config("tls-replication", "yes")
     };
     let primary = tls().start();
-    let watch = format!("monitor mymaster 127.0.0.1 {} 1", tls_port(&primary));
+    let watch = format!("monitor mymaster 127.0.0.1 {} 1", primary.tls_port());
     let sentinel = tls().sentinel().config("sentinel", &watch).start();
     eventually(AGREED_WITHIN, "the sentinel knows the primary", || {
         let message = format!("{:?}", sentinel.cli(&["SENTINEL", "MASTER", "mymaster"]));
         message.contains("run") && message.contains("role-reported") && !message.contains("s_down")
     });
-    let at = format!("rediss+sentinel://app:secret@localhost:{}/mymaster", tls_port(&sentinel));
+    let at = format!("rediss+sentinel://app:secret@localhost:{}/mymaster", sentinel.tls_port());
     assert_mutual_tls(&at, &authority, &primary).await;
 }
 
@@ -84,7 +79,7 @@ async fn cluster_uses_mutual_tls() {
     eventually(AGREED_WITHIN, "all slots are served", || {
         format!("{:?}", server.cli(&["CLUSTER", "INFO"])).contains("cluster_state:ok")
     });
-    let at = format!("rediss+cluster://app:secret@localhost:{}/", tls_port(&server));
+    let at = format!("rediss+cluster://app:secret@localhost:{}/", server.tls_port());
     assert_mutual_tls(&at, &authority, &server).await;
 }
 

@@ -4,11 +4,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_store::{StoreErrorKind, rt};
+use fencelock_store::rt;
 use futures_util::future::join_all;
 use redis::Value;
 
 use super::{
+    failures,
     promotion::Promotion,
     view::{Address, Phase, Report},
 };
@@ -202,10 +203,7 @@ impl<'a> SentinelClient<'a> {
 
     fn primary(&self, value: &Value) -> Result<Address, Failure> {
         match value {
-            Value::Nil => Err(Failure {
-                kind: StoreErrorKind::Config,
-                ..error::unreachable(self.at, "it does not monitor this service")
-            }),
+            Value::Nil => Err(failures::unknown_service(self.at)),
             Value::ServerError(refused) => {
                 Err(error::from_server(refused.code(), refused.details().unwrap_or(""), self.at))
             }

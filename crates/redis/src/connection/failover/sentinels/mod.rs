@@ -14,6 +14,7 @@
 //! of a process with the same URL share that thread.
 
 mod client;
+mod failures;
 mod promotion;
 mod view;
 mod watcher;
@@ -221,38 +222,16 @@ impl Shared {
             return Some(Ok(Endpoint::Tcp(host, port)));
         }
 
-        let mut causes = Vec::new();
-        let mut kinds = Vec::new();
+        let mut failures = Vec::new();
         for member in &view.members {
             let (failure, failed_at) = member.failure.as_ref()?;
             if *failed_at < start {
                 return None;
             }
-
-            let cause = if failure.cause.is_empty() { &failure.message } else { &failure.cause };
-            let (host, port) = &member.address;
-            causes.push(format!("{host}:{port}: {cause}"));
-            kinds.push(failure.kind);
+            failures.push((&member.address, failure));
         }
 
-        let (kind, problem) = self.summarise(&kinds);
-        let message = format!("{}: {problem}", self.at);
-        let cause = causes.join("; ");
-        Some(Err(Failure { kind, message, ..error::unreachable("", &cause) }))
-    }
-
-    /// Describes the failures of all Sentinels as one problem.
-    fn summarise(&self, kinds: &[StoreErrorKind]) -> (StoreErrorKind, String) {
-        if kinds.iter().all(|kind| *kind == StoreErrorKind::Config) {
-            let problem = format!("no Sentinel monitors the service {:?}", self.service.name);
-            (StoreErrorKind::Config, problem)
-        } else if kinds.contains(&StoreErrorKind::Denied) {
-            let problem = "the Sentinels deny access; check sentinel_user and sentinel_pass";
-            (StoreErrorKind::Denied, problem.to_owned())
-        } else {
-            let problem = "no Sentinel is reachable; check that they are running";
-            (StoreErrorKind::Unavailable, problem.to_owned())
-        }
+        Some(Err(failures::summarise(&failures, &self.service.name, &self.at)))
     }
 }
 
