@@ -70,7 +70,7 @@ def replace_once(source: str, old: str, new: str) -> str:
 
 
 def without_locking_reads(source: str) -> str:
-    source, count = re.subn(r"\.select_for_update\(\)|with_for_update=True, ", "", source)
+    source, count = re.subn(r"\.select_for_update\(\)|with_for_update=\{.*?\}, ", "", source)
     assert count > 0
     return source
 
