@@ -1,5 +1,9 @@
 # This workflow has never run. It has only been checked with actionlint, and the tests have never run on
-# macOS or on ARM hardware. The steps are defined in .ci/run, so that each job can be repeated locally.
+# macOS or on ARM hardware. The steps are defined in .ci/run and testing/nightly, so that each job can be repeated locally.
+#
+# According to the lists in actions/runner-images, all three images have rustup and a C compiler, and both Ubuntu images have
+# Java 17, Maven, Node 22, Python 3.12, PHP and ShellCheck. testing/install adds the servers and the smaller tools.
+# The ARM image lacks conda, which only `variants` and `minimum_rust` need.
 name: CI
 
 on:
@@ -13,6 +17,9 @@ permissions:
 concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+env:
+  RUSTUP_TOOLCHAIN: "1.95.0"
 
 jobs:
   check:
@@ -30,7 +37,6 @@ jobs:
     env:
       GROUP: ${{ matrix.group }}
       CI_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
-      RUSTUP_TOOLCHAIN: "1.95.0"
     steps:
       # The compatibility tests read the releases from git history.
       - uses: actions/checkout@v7
@@ -38,6 +44,18 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      # The Go peers and the benchmark's worker need a newer Go than the images' default or Ubuntu's package.
+      - if: matrix.group == 'lint' || matrix.group == 'tests'
+        uses: actions/setup-go@v6
+        with:
+          go-version-file: ${{ matrix.group == 'lint' && 'bench/workers/go' || 'testing/interop/peers/go' }}/go.mod
+          cache: false
+      # A saved cache never changes, so its key covers the files that decide what ~/.cache/fencelock holds.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.group }}-${{ hashFiles('testing/api-check', 'testing/released', 'crates/python/tests/requirements.txt') }}
+          cache-directories: ~/.cache/fencelock
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       # GitHub sets CI=true, under which the tests need root and user namespaces. Some run as other users.
       - if: runner.os == 'Linux'
         run: |
@@ -45,8 +63,37 @@ jobs:
           sudo git config --system --add safe.directory "$PWD"
           chmod a+x "$HOME"
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run "$GROUP"
+      # The cache is pruned and saved by the runner's user, who must therefore own what root has built.
+      # Pruning would leave broken conda and Python environments in `target`, so only Cargo's build stays.
+      - if: runner.os == 'Linux'
+        run: |
+          sudo mkdir -p ~/.cache/fencelock
+          sudo find target -mindepth 1 -maxdepth 1 -type d ! -name debug -exec rm -rf {} +
+          sudo chown -R "$(id -u):$(id -g)" target ~/.cargo ~/.cache
       # The other groups need Bash 4 and GNU tools.
       - if: runner.os == 'macOS'
         run: |
           cargo run --locked -- run hello -- echo held
           .ci/run "$GROUP"
+
+  dependencies:
+    name: licences, advisories and the minimum Rust
+    runs-on: ubuntu-24.04
+    timeout-minutes: 70
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      # This keeps cargo-deny, whose version is in testing/nightly, but not the advisory database.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ hashFiles('testing/nightly') }}
+          cache-targets: false
+          cache-directories: ~/.cache/fencelock
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      # Only the time limit of `deny` allows for building cargo-deny.
+      - run: testing/nightly deny advisories minimum_rust
+      # testing/nightly reports "not run", and succeeds, if it cannot fetch the database.
+      - name: Require that the advisories were checked
+        run: grep '^ok .* advisories$' target/nightly/summary
