@@ -67,6 +67,8 @@ def measure(testbed: Testbed, store: Store) -> Section:
     ratio = add_ratio(results, HAND_OFFS, PGLOCK.label)
     tables.append(table("4 processes, one name", results, CYCLES, HAND_OFFS, ratio, LONGEST_WAIT))
 
-    pair = {label: results[label] for label in (POOLED.label, PGLOCK.label)}
-    pooled = headline("PgBouncer, contended: hand-offs", pair, HAND_OFFS, PGLOCK.label)
-    return Section(tables, headlines=[pooled])
+    headlines = []
+    for route, library in [("PostgreSQL", FENCELOCK), ("PgBouncer", POOLED)]:
+        pair = {label: results[label] for label in (library.label, PGLOCK.label)}
+        headlines.append(headline(f"{route}, contended: hand-offs", pair, HAND_OFFS, PGLOCK.label))
+    return Section(tables, headlines=headlines)
