@@ -22,12 +22,8 @@ fn command_inherits_no_extra_descriptors() {
 
 #[test]
 fn closed_standard_streams_leak_no_descriptors() {
-    let path = driver_path();
-    let script = format!(
-        r#"exec 0<&- 1>&- 2>&-; {} -- sh -c 'ls -l /proc/self/fd > "$DIR/fds"'"#,
-        path.to_str().unwrap()
-    );
-    let ended = Driver::shell(&[], &script).ended();
+    let script = r#"exec 0<&- 1>&- 2>&-; child_driver -- sh -c 'ls -l /proc/self/fd > "$DIR/fds"'"#;
+    let ended = Driver::shell(&[], script).ended();
     let listed = ended.text("fds");
     assert!(!listed.is_empty());
     assert!(!listed.contains("socket:") && !listed.contains("anon_inode"), "{listed}");

@@ -110,12 +110,8 @@ fn tstp_and_cont_apply_to_group_and_wrapper() {
 
 #[test]
 fn ignored_hup_stays_ignored() {
-    let path = crate::support::driver::driver_path();
-    let path = path.to_str().unwrap();
     // Both the wrapper (blocked or ignored) and the command must survive the HUP.
-    let script = format!(
-        r#"trap '' HUP; {path} -- sh -c 'kill -HUP $$; kill -HUP $PPID; exit 9' 2> "$DIR/inner""#
-    );
-    let ended = Driver::shell(&[], &script).ended();
+    let script = r#"trap '' HUP; child_driver -- sh -c 'kill -HUP $$; kill -HUP $PPID; exit 9' 2> "$DIR/inner""#;
+    let ended = Driver::shell(&[], script).ended();
     assert_eq!(ended.code, Some(9), "{}", ended.text("inner"));
 }

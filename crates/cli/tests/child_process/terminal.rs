@@ -18,7 +18,7 @@ impl Terminal {
         let script = r#"echo $$ > "$DIR/pid"
             while ! [ -e "$DIR/quit" ]; do sleep 0.02; done; exit 3"#;
         fs::write(self.file("loop.sh"), script).unwrap();
-        self.type_in(&format!("$RUN {options} -- bash \"$DIR/loop.sh\"; echo code=$?.\n"));
+        self.type_in(&format!("child_driver {options} -- bash \"$DIR/loop.sh\"; echo code=$?.\n"));
         let command = eventually("the command", || read_pid(&self.file("pid")));
         let mut ancestors = std::iter::successors(Some(command), |pid| Some(stat(*pid)?.1));
         (ancestors.find(|pid| name_of(*pid) == "child_driver").unwrap(), command)
@@ -46,7 +46,7 @@ fn command_has_the_foreground_until_it_exits() {
 #[test]
 fn command_reads_terminal_input() {
     let terminal = Terminal::start();
-    terminal.type_in("$RUN -- sh -c 'echo asks; read x; echo got-$x'\n");
+    terminal.type_in("child_driver -- sh -c 'echo asks; read x; echo got-$x'\n");
     terminal.shows("asks");
     terminal.type_in("hello\n");
     terminal.shows("got-hello");
@@ -55,7 +55,8 @@ fn command_reads_terminal_input() {
 #[test]
 fn piped_command_gets_the_terminal_on_read() {
     let terminal = Terminal::start();
-    terminal.type_in("$RUN -- sh -c 'echo asks; read x; echo got-$x' | cat; echo end'ed'\n");
+    terminal
+        .type_in("child_driver -- sh -c 'echo asks; read x; echo got-$x' | cat; echo end'ed'\n");
     terminal.shows("asks");
     terminal.type_in("hello\n");
     terminal.shows("got-hello");
@@ -65,7 +66,7 @@ fn piped_command_gets_the_terminal_on_read() {
 #[test]
 fn ctrl_c_ends_the_command_and_enclosing_script() {
     let terminal = Terminal::start();
-    let script = r#"echo $$ > "$DIR/script"; "$RUN" -- sh -c 'echo $$ > "$DIR/pid"; exec sleep 1000'
+    let script = r#"echo $$ > "$DIR/script"; child_driver -- sh -c 'echo $$ > "$DIR/pid"; exec sleep 1000'
         echo went-on"#;
     fs::write(terminal.file("outer.sh"), script).unwrap();
     terminal.type_in("bash \"$DIR/outer.sh\"\n");
@@ -131,7 +132,7 @@ fn ctrl_z_without_a_shell_is_ignored() {
     let terminal = Terminal::start();
     // The wrapper leads a session of its own on the same terminal, as under `ssh -t host run ...`.
     terminal.type_in(
-        "exec $RUN -- sh -c 'echo $$ > \"$DIR/pid\"; echo asks; read x; echo got-$x; read y'\n",
+        "exec child_driver -- sh -c 'echo $$ > \"$DIR/pid\"; echo asks; read x; echo got-$x; read y'\n",
     );
     terminal.shows("asks");
     terminal.type_in("\x1a");
@@ -149,7 +150,7 @@ fn pid_1_runs_its_command_and_ignores_ctrl_z_needs_namespaces() {
     assert!(allowed, "cannot create a PID namespace");
     let terminal = Terminal::start();
     terminal.type_in(&format!(
-        "exec unshare {} $RUN -- sh -c 'echo asks; read x; echo got-$x; read y'\n",
+        "exec unshare {} child_driver -- sh -c 'echo asks; read x; echo got-$x; read y'\n",
         namespace.join(" ")
     ));
     terminal.shows("asks");

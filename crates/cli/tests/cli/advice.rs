@@ -16,10 +16,10 @@ fn advice(ended: &Finished, beginning: &str) -> String {
 
 /// Runs a command in a new shell and a different directory.
 fn paste(fixture: &Fixture, command: &str) -> Finished {
-    let words = command.strip_prefix("fencelock ").unwrap();
+    assert!(command.starts_with("fencelock "), "{command}");
     let mut shell = Command::new("sh");
     fixture.prepare(&mut shell);
-    shell.current_dir("/").args(["-c", &format!("{} {words}", env!("CARGO_BIN_EXE_fencelock"))]);
+    shell.current_dir("/").args(["-c", command]);
     finish(&mut Process::spawn(shell))
 }
 

@@ -128,7 +128,7 @@ fn a_nested_password_command_overrides_the_inherited_file() {
     let fixture = Fixture::new().set("FENCELOCK_STORE", &format!("redis://{}", server.addr()));
     fixture.write("pw", "s3cret");
     let outer = ["run", "job", "--store-password-file", "pw", "--"];
-    let inner = [env!("CARGO_BIN_EXE_fencelock"), "ls", "--store-password-command", "tee ran <pw"];
+    let inner = ["fencelock", "ls", "--store-password-command", "tee ran <pw"];
     let ended = fixture.run(outer.into_iter().chain(inner));
     assert!(ended.code == 0 && fixture.path("ran").exists(), "{ended:?}");
 }

@@ -10,8 +10,8 @@ use crate::support::{Fixture, LIMIT, finish};
 fn on_terminal(fixture: &Fixture, arguments: &str) -> Process {
     let mut command = Command::new("script");
     fixture.prepare(&mut command);
-    command.env("F", env!("CARGO_BIN_EXE_fencelock")).env("SHELL", "/bin/sh");
-    command.args(["-qefc", &format!("stty cols 80; exec \"$F\" {arguments}"), "/dev/null"]);
+    command.env("SHELL", "/bin/sh");
+    command.args(["-qefc", &format!("stty cols 80; exec fencelock {arguments}"), "/dev/null"]);
     Process::spawn(command)
 }
 

@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 
 use crate::support::{Finished, Fixture, files, finish, objects, wait_for_stderr};
 
-const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
 const NO_SERVER: &str = "--store=redis+unix:///no/such/socket";
 
 fn job(fixture: &Fixture, flags: &[&str], script: &str) -> Finished {
@@ -60,8 +59,8 @@ fn failures_are_printed_and_reported_as_unavailable() {
 
 #[test]
 fn self_deadlock_is_not_a_silent_skip() {
-    let script = format!("{FENCELOCK} run job -q -E0 -- true");
-    job(&Fixture::new(), &[], &script).assert_refused(0, &["deadlock"]);
+    let script = "fencelock run job -q -E0 -- true";
+    job(&Fixture::new(), &[], script).assert_refused(0, &["deadlock"]);
 }
 
 #[test]
@@ -83,7 +82,7 @@ fn report_has_the_code_times_and_fencing_token_of_the_command() {
 fn loss_is_reported_whatever_the_exit_code() {
     let fixture = Fixture::new();
     for (exit, code) in [(0, 79), (3, 3)] {
-        let script = format!("{FENCELOCK} release job --force --yes; exit {exit}");
+        let script = format!("fencelock release job --force --yes; exit {exit}");
         assert_report(&fixture, &job(&fixture, &["--on-lost=ignore"], &script), "lost", code);
     }
 }

@@ -131,11 +131,10 @@ fn max_hold_stops_it() {
 
 #[test]
 fn ctrl_c_stops_it() {
-    let fixture = Fixture::new().set("FENCELOCK", env!("CARGO_BIN_EXE_fencelock"));
+    let fixture = Fixture::new();
     fixture.write("script", &format!("trap '' INT; {SCRIPT}"));
     let terminal = Terminal::start_with(|shell| fixture.prepare(shell));
-    terminal
-        .type_in("\"$FENCELOCK\" run job --ttl=10m --grace=4m -- bash script 0 exit < /dev/null\n");
+    terminal.type_in("fencelock run job --ttl=10m --grace=4m -- bash script 0 exit < /dev/null\n");
     pid(&fixture, "leftover");
 
     terminal.type_in("\x03");

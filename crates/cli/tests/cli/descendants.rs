@@ -14,7 +14,6 @@ const WORKER: &str = "trap 'echo TERM >> signals' TERM; echo $$ > $1
 const TIMEOUT: &str = "timeout 1h sh worker pid; true";
 /// An orphan with a new session and no environment: nothing links it to the command.
 const DAEMON: &str = "env -i setsid -f sh worker pid; sleep 1000";
-const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
 
 fn start(arguments: &[&str], script: &str) -> (Fixture, Process, u32) {
     let fixture = Fixture::new();
@@ -88,7 +87,7 @@ fn on_linux_killing_the_command_or_the_reaper_ends_a_daemon() {
 #[test]
 fn on_linux_a_killed_wrapper_frees_nested_locks_only_after_the_work() {
     for lock in ["job", "inner"] {
-        let script = format!("{FENCELOCK} run inner -- sh -c '{DAEMON}'");
+        let script = format!("fencelock run inner -- sh -c '{DAEMON}'");
         let (fixture, mut run, worker) = start(&["run"], &script);
         run.signal(Signal::KILL);
         assert_gone_for_next_holder(&fixture, lock, worker);
@@ -145,7 +144,7 @@ fn process_that_may_not_be_signalled_delays_the_release_needs_root() {
     let script = "setsid setpriv --reuid=65534 sh -c 'echo $$; exec sleep 60' > pid; true";
     let mut command = Command::new("setpriv");
     fixture.prepare(&mut command);
-    command.args(["--bounding-set=-kill", FENCELOCK, "run", "job", "--", "sh", "-c", script]);
+    command.args(["--bounding-set=-kill", "fencelock", "run", "job", "--", "sh", "-c", script]);
     let mut run = Process::spawn(command);
     let worker = pid(&fixture, "pid");
     run.signal(Signal::TERM);
@@ -198,12 +197,10 @@ fn child_of_non_forwarding_parent_gets_term_before_kill() {
 
 #[test]
 fn a_nested_run_merges_copies_of_a_term() {
-    let script = format!(
-        "{FENCELOCK} run inner -- sh worker pid &
+    let script = "fencelock run inner -- sh worker pid &
          until [ -s pid ]; do sleep 0.01; done; kill $!; sleep 0.05; kill $!
-         echo $$ > sent; wait $!"
-    );
-    let (fixture, mut run, _) = start(&["run"], &script);
+         echo $$ > sent; wait $!";
+    let (fixture, mut run, _) = start(&["run"], script);
     pid(&fixture, "sent");
     eventually(LIMIT, "the worker handles TERM", || fixture.read("signals") == "TERM\n");
     std::fs::remove_file(fixture.path("pid")).unwrap();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use fencelock_testkit::{Process, eventually};
 
-use crate::support::{Fixture, LIMIT, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, finish, program, wait_for_stderr};
 
 #[test]
 fn second_run_waits_and_names_the_holder() {
@@ -54,12 +54,14 @@ fn busy_lock_exits_75() {
 
 #[test]
 fn counter_loses_no_updates() {
-    let fixture = Fixture::new();
+    assert_counter_loses_no_updates(&Fixture::new());
+}
+
+pub(crate) fn assert_counter_loses_no_updates(fixture: &Fixture) {
     fixture.write("count", "0");
     let script = "n=$(cat count); echo $((n + 1)) > count.new; mv count.new count";
     let worker = format!(
-        "for i in 1 2 3 4 5 6 7 8 9 10; do {} run counter -- sh -c '{script}' || exit 1; done",
-        env!("CARGO_BIN_EXE_fencelock")
+        "for i in 1 2 3 4 5 6 7 8 9 10; do fencelock run counter -- sh -c '{script}' || exit 1; done"
     );
     let mut workers: Vec<Process> = (0..8)
         .map(|_| {
@@ -81,8 +83,7 @@ fn standard_streams_pass_through() {
     let fixture = Fixture::new();
     let mut command = Command::new("sh");
     fixture.prepare(&mut command);
-    let program = env!("CARGO_BIN_EXE_fencelock");
-    command.args(["-c", &format!("printf 'a\\0b' | {program} run x -v -- cat")]);
+    command.args(["-c", "printf 'a\\0b' | fencelock run x -v -- cat"]);
     let ended = finish(&mut Process::spawn(command));
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "a\0b"), "{ended:?}");
 }
@@ -133,10 +134,8 @@ fn different_files_are_independent() {
     assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 0);
     let there = fixture.run(["run", "job", "-n", "--store", "sqlite:a b.db", "--", "true"]);
     assert_eq!(there.code, 75, "{there:?}");
-    let program = env!("CARGO_BIN_EXE_fencelock");
-    let nested = format!("mkdir sub && cd sub && {program} run job -n -- true");
-    let ended =
-        fixture.run(["run", "other", "--store", "sqlite:a b.db", "--", "sh", "-c", &nested]);
+    let nested = "mkdir sub && cd sub && fencelock run job -n -- true";
+    let ended = fixture.run(["run", "other", "--store", "sqlite:a b.db", "--", "sh", "-c", nested]);
     assert_eq!(ended.code, 75, "a nested call has the same store: {ended:?}");
 }
 
@@ -189,7 +188,7 @@ fn waiter_survives_a_sandbox_that_forbids_chown() {
 
     let acquire = || {
         // Another user may have no access to the folder of the program, so it is passed as a stream.
-        let program = File::open(env!("CARGO_BIN_EXE_fencelock")).unwrap();
+        let program = File::open(program::path()).unwrap();
         let mut command = Command::new("/proc/self/fd/0");
         command.stdin(program).env_clear().current_dir(folder.path());
         command.args(["acquire", "job", "--no-config", "--store=sqlite:db", "--ttl=10m", "-w3s"]);

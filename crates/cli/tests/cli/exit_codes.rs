@@ -122,8 +122,7 @@ fn unwritable_output_exits_70() {
     for command in ["acquire job", "show job", "ls", "--help", "completions bash", "man"] {
         let mut shell = std::process::Command::new("sh");
         fixture.prepare(&mut shell);
-        let program = env!("CARGO_BIN_EXE_fencelock");
-        shell.args(["-c", &format!("{program} {command} > /dev/full")]);
+        shell.args(["-c", &format!("fencelock {command} > /dev/full")]);
         let ended = finish(&mut fencelock_testkit::Process::spawn(shell));
         if command == "ls" {
             assert_eq!(ended.code, 0, "nothing to print: {ended:?}");

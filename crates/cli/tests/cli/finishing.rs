@@ -81,10 +81,10 @@ fn revoke_stops_the_group_at_once() {
 
 #[test]
 fn ctrl_c_stops_the_group_at_once() {
-    let fixture = Fixture::new().set("FENCELOCK", env!("CARGO_BIN_EXE_fencelock"));
+    let fixture = Fixture::new();
     fixture.write("script", SCRIPT);
     let terminal = Terminal::start_with(|shell| fixture.prepare(shell));
-    terminal.type_in(&format!("\"$FENCELOCK\" run job {} -- bash script\n", LONG_GRACE.join(" ")));
+    terminal.type_in(&format!("fencelock run job {} -- bash script\n", LONG_GRACE.join(" ")));
     let helper = helper(&fixture);
 
     // `ps` marks the processes in the foreground with a plus sign.

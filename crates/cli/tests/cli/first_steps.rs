@@ -4,7 +4,6 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
 
 use fencelock_testkit::{Process, RedisServer};
 
@@ -13,9 +12,7 @@ use crate::support::{Fixture, PATIENT, default_signals, finish};
 /// Runs the page's `fencelock` commands in order, and asserts that each starts the job it names.
 fn run_examples(page: &str) {
     let server = RedisServer::start();
-    let folder = Path::new(env!("CARGO_BIN_EXE_fencelock")).parent().unwrap();
-    let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
-    let mut fixture = Fixture::new().set("PATH", &path);
+    let mut fixture = Fixture::new();
     let mut commands = 0;
     for line in page.lines().filter_map(|line| line.strip_prefix("$ ")) {
         if line.starts_with("export FENCELOCK_STORE=redis://") {

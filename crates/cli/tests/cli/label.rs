@@ -4,19 +4,18 @@ use fencelock_testkit::RedisServer;
 
 use crate::support::Fixture;
 
-const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
 const LABEL: &str = "nightly export, 100% ü=é";
 
 #[test]
 fn label_is_shown_for_every_kind_of_holder() {
     let server = RedisServer::start();
     for fixture in [Fixture::new(), Fixture::on(&server)] {
-        let script = format!("{FENCELOCK} show $FENCELOCK_NAME; {FENCELOCK} ls $FENCELOCK_NAME");
+        let script = "fencelock show $FENCELOCK_NAME; fencelock ls $FENCELOCK_NAME";
         for holder in
             [&["run", "a"][..], &["run", "b", "-s"], &["run", "c", "--limit=2"], &["elect", "d"]]
         {
             let ended =
-                fixture.run([holder, &["--label", LABEL, "--", "sh", "-c", &script]].concat());
+                fixture.run([holder, &["--label", LABEL, "--", "sh", "-c", script]].concat());
             assert_eq!(ended.stdout.matches(LABEL).count(), 2, "{ended:?}");
         }
         fixture.write("fencelock.toml", &format!("label = '{LABEL}'"));

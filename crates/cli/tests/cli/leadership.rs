@@ -125,7 +125,7 @@ fn option_that_needs_a_missing_shell_names_it_needs_namespaces() {
         // A mount can make the shell unusable, but cannot remove it.
         let script = r#"mount --bind /dev/null /bin/sh && exec "$@""#;
         command.args(["--user", "--map-root-user", "--mount", "sh", "-c", script, "sh"]);
-        command.args([env!("CARGO_BIN_EXE_fencelock"), "elect", "web", option, "true"]);
+        command.args(["fencelock", "elect", "web", option, "true"]);
         let server = fencelock_testkit::RedisServer::start();
         command.args(["--store", &server.url(), "--", "true"]);
         finish(&mut Process::spawn(command)).assert_refused(code, &[option, "/bin/sh"]);

@@ -13,9 +13,9 @@ use crate::support::terminal::Terminal;
 use crate::support::{Fixture, LIMIT, files};
 
 const FLOCK: &str = "flock ../lock";
-const RUN: &str = "../fencelock run job -q --ttl=5m --grace=1m --";
-const ELECT: &str = "../fencelock elect job -q --ttl=5m --grace=1m --restart=never --";
-const RESTARTING_ELECT: &str = "../fencelock elect job --restart=always --";
+const RUN: &str = "fencelock run job -q --ttl=5m --grace=1m --";
+const ELECT: &str = "fencelock elect job -q --ttl=5m --grace=1m --restart=never --";
+const RESTARTING_ELECT: &str = "fencelock elect job --restart=always --";
 
 const CTRL_C: Step = Type("\x03");
 const CTRL_Z: Step = Type("\x1a");
@@ -38,10 +38,18 @@ struct Case {
     out: &'static str,
     /// The file `out` under Fencelock, if that is meant to differ.
     intended: Option<&'static str>,
+    /// The file `err` under `elect`, if that is meant to differ.
+    leader_warning: Option<&'static str>,
 }
 
-const PLAIN: Case =
-    Case { line: "$LOCK bash job > out 2> err", job: "", steps: &[], out: "", intended: None };
+const PLAIN: Case = Case {
+    line: "$LOCK bash job > out 2> err",
+    job: "",
+    steps: &[],
+    out: "",
+    intended: None,
+    leader_warning: None,
+};
 
 const PROMPT: Case = Case {
     job: "stty -icanon < /dev/tty; echo Password: > /dev/tty; read -r word < /dev/tty
@@ -109,10 +117,18 @@ cases! {
     background_helper: Case { job: "(sleep 0.2; echo late) &", out: "late\n", ..PLAIN },
     awaited_helper: Case { job: "(exit 4) & wait $!; echo $?", out: "4\n", ..PLAIN },
     coprocess: Case { job: "coproc { sleep 0.2; cat > out; }; echo a >&${COPROC[1]}", out: "a\n", ..PLAIN },
+    // The daemon waits for the wrapper's exit, so that `elect` is certain to see it.
     daemon_in_the_last_line: Case {
-        job: "(sleep 0.2; exec setsid sh -c 'echo up; touch started') &",
+        line: "$LOCK bash job > out 2> err; echo $? > code",
+        job: "mkfifo ../silent; (sleep 0.2; exec setsid bash -c '
+              while [ -e job ] && [ ! -e code ]; do read -t 0.02 <> ../silent; done
+              echo up; touch started') &",
         steps: &[Await("started")],
         out: "up\n",
+        leader_warning: Some(
+            "fencelock: lock `job`: the command exited and left 1 process running without the lock, \
+             so the next leader may run at the same time (keep the command in the foreground)\n",
+        ),
         ..PLAIN
     },
 
@@ -157,7 +173,7 @@ cases! {
     },
     prompt_with_every_stream_redirected: Case { line: ": | $LOCK bash job 2>&1 | cat", ..PROMPT },
     prompt_in_a_command_substitution: Case { line: "text=$($LOCK bash job)", ..PROMPT },
-    prompt_under_two_locks: Case { line: "$LOCK ../fencelock run inner -- bash job | cat", ..PROMPT },
+    prompt_under_two_locks: Case { line: "$LOCK fencelock run inner -- bash job | cat", ..PROMPT },
     on_linux_prompt_under_timeout: Case { line: "$LOCK timeout --foreground 99 bash job | cat", ..PROMPT },
     on_linux_filter_that_needs_the_terminal: Case {
         line: "stty tostop; sh -c '$LOCK bash job; flock ../lock true'",
@@ -218,10 +234,12 @@ fn compare(case: &Case) {
     if let Some(intended) = case.intended {
         expected.insert("out".to_owned(), intended.to_owned());
     }
+    assert_eq!(observe(case, RUN), expected, "under run");
 
-    for wrapper in [RUN, ELECT] {
-        assert_eq!(observe(case, wrapper), expected, "under {wrapper}");
+    if let Some(warning) = case.leader_warning {
+        expected.insert("err".to_owned(), warning.to_owned());
     }
+    assert_eq!(observe(case, ELECT), expected, "under elect");
 }
 
 /// Runs a case and returns its files, which include its exit status and the terminal's settings.
@@ -246,8 +264,6 @@ fn observe(case: &Case, wrapper: &str) -> BTreeMap<String, String> {
 /// Types the line of a case, and takes its steps.
 fn start(case: &Case, wrapper: &str) -> (Fixture, Terminal) {
     let fixture = Fixture::at("sqlite:../locks.db").set("LOCK", wrapper).set("LC_ALL", "C");
-    let program = env!("CARGO_BIN_EXE_fencelock");
-    std::os::unix::fs::symlink(program, fixture.path("../fencelock")).unwrap();
     fixture.write("job", case.job);
 
     let terminal = Terminal::start_with(|shell| fixture.prepare(shell));
@@ -286,11 +302,11 @@ fn one_ctrl_c_ends_elect_if_its_command_has_no_terminal() {
 #[test]
 fn ctrl_c_during_the_wait_ends_a_script() {
     let case = Case {
-        line: "../fencelock acquire job --ttl=5m; bash -c '$LOCK true; touch next'",
+        line: "fencelock acquire job --ttl=5m; bash -c '$LOCK true; touch next'",
         steps: &[See("waiting"), CTRL_C],
         ..PLAIN
     };
-    let found = observe(&case, "../fencelock run job --");
+    let found = observe(&case, "fencelock run job --");
     assert_eq!((found.get("next"), found["status"].as_str()), (None, "130\n"));
 }
 

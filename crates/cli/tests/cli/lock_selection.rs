@@ -8,17 +8,15 @@ use fencelock_testkit::{Process, RedisServer};
 
 use crate::support::{Finished, Fixture, finish};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_fencelock");
-
 fn write_user_file(fixture: &Fixture, text: &str) {
     fs::create_dir_all(fixture.user_file().parent().unwrap()).unwrap();
     fs::write(fixture.user_file(), text).unwrap();
 }
 
-/// Runs `script` under the lock `outer`, with the program in `$F`.
+/// Runs `script` under the lock `outer`.
 fn nested(fixture: &Fixture, flags: &[&str], script: &str) -> Finished {
     let words = [&["run", "outer"], flags, &["--", "sh", "-ec", script]].concat();
-    fixture.run_with(&[("F", PROGRAM)], &words)
+    fixture.run(words)
 }
 
 fn try_job(fixture: &Fixture, flags: &[&str]) -> Finished {
@@ -41,16 +39,16 @@ fn an_inner_file_outranks_only_a_defaulted_outer_store() {
     let fixture = Fixture::new();
     fixture.write("fencelock.toml", "store = 'sqlite:app.db'");
     fixture.acquire(&["job", "--ttl", "1h"]);
-    let inner = "$F run job -n -- true";
+    let inner = "fencelock run job -n -- true";
     assert_eq!(nested(&fixture, &["--no-config"], inner).code, 75);
-    let two_deep = format!("$F run middle --no-config -- {inner}");
+    let two_deep = format!("fencelock run middle --no-config -- {inner}");
     assert_eq!(nested(&fixture, &["--no-config", "--export-token"], &two_deep).code, 75);
     assert_silent(&nested(
         &fixture,
         &["--no-config"],
         &format!("FENCELOCK_STORE=sqlite:b {inner}"),
     ));
-    let moved = "XDG_STATE_HOME=$PWD $F show outer --no-config";
+    let moved = "XDG_STATE_HOME=$PWD fencelock show outer --no-config";
     assert_silent(&nested(&fixture, &["--no-config"], moved));
     let explicit = nested(&fixture, &["--store", "sqlite:b"], inner);
     assert_warns(&explicit, &["fencelock.toml:1", "is ignored"]);
@@ -61,9 +59,8 @@ fn only_the_exported_token_selects_the_outer_lock() {
     let server = RedisServer::start();
     let (fixture, url) = (Fixture::new(), server.url());
     fixture.write("fencelock.toml", &format!("store='{url}'\nkey-prefix='a:'\ndistributed=true"));
-    let renew =
-        "$F renew outer --ttl 1m; echo $FENCELOCK_TOKEN | $F renew outer --ttl 1m --token -";
-    let script = format!("{renew}; FENCELOCK_TOKEN=$($F acquire job) $F release job");
+    let renew = "fencelock renew outer --ttl 1m; echo $FENCELOCK_TOKEN | fencelock renew outer --ttl 1m --token -";
+    let script = format!("{renew}; FENCELOCK_TOKEN=$(fencelock acquire job) fencelock release job");
     assert_silent(&nested(&fixture, &["--no-config", "--export-token"], &script));
     let flags = ["--no-config", "--export-token", "--store", &url, "--dialect", "plain"];
     assert_silent(&nested(&fixture, &flags, renew));
@@ -75,11 +72,15 @@ fn an_inherited_url_takes_its_password_from_the_file() {
     let fixture = Fixture::new();
     let url = format!("redis://:s3cret@{}", server.addr());
     fixture.write("fencelock.toml", &format!("store = '{url}'\nkey-prefix = 'app:'"));
-    let ended = nested(&fixture, &["--export-token"], "$F renew outer --ttl 1m; $F run job -- env");
+    let ended = nested(
+        &fixture,
+        &["--export-token"],
+        "fencelock renew outer --ttl 1m; fencelock run job -- env",
+    );
     assert_silent(&ended);
     assert!(!ended.stdout.contains("s3cret"), "{ended:?}");
     let flags = ["--store", &format!("{url}/0"), "--key-prefix", "app:"];
-    assert_silent(&nested(&fixture, &flags, "$F show outer"));
+    assert_silent(&nested(&fixture, &flags, "fencelock show outer"));
 }
 
 #[test]
@@ -87,13 +88,17 @@ fn a_nested_call_warns_if_it_drops_the_prefix_or_dialect() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
     for flags @ [flag, value] in [["--key-prefix", "app:"], ["--dialect", "redis-py"]] {
-        assert_warns(&nested(&fixture, &flags, "$F run outer -n -- true"), &flags);
-        assert_silent(&nested(&fixture, &flags, &format!("$F run job {flag} {value} -- true")));
+        assert_warns(&nested(&fixture, &flags, "fencelock run outer -n -- true"), &flags);
+        assert_silent(&nested(
+            &fixture,
+            &flags,
+            &format!("fencelock run job {flag} {value} -- true"),
+        ));
     }
     assert_silent(&nested(
         &fixture,
         &["--dialect", "plain"],
-        "$F run job --dialect native -- true",
+        "fencelock run job --dialect native -- true",
     ));
 }
 
@@ -228,7 +233,7 @@ fn an_inaccessible_directory_requires_an_explicit_choice() {
                 // Without its capabilities, root is subject to file permissions.
                 command.args(["setpriv", "--bounding-set=-all", "--inh-caps=-all"]);
             }
-            command.args([PROGRAM, "run", "job"]).args(flags).args(["--", "true"]);
+            command.args(["fencelock", "run", "job"]).args(flags).args(["--", "true"]);
             let ended = finish(&mut Process::spawn(command));
             fs::set_permissions(&directory, fs::Permissions::from_mode(0o700)).unwrap();
             ended

@@ -42,9 +42,8 @@ fn force_release_stops_the_command_with_79() {
 
 /// Returns a script that releases its own lock and runs until the test lets it exit.
 fn self_releasing_script(code: u8) -> String {
-    let program = env!("CARGO_BIN_EXE_fencelock");
     format!(
-        "{program} release job; echo inside; while [ ! -e go ]; do sleep 0.01; done; exit {code}"
+        "fencelock release job; echo inside; while [ ! -e go ]; do sleep 0.01; done; exit {code}"
     )
 }
 

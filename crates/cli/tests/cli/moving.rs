@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
@@ -61,9 +60,7 @@ impl Move {
         skew(postgres.clock(), Duration::from_secs(5));
         let old = format!("{}?{PATIENT}", redis.url());
         let new = format!("{}?schema=fencelock&{PATIENT}", postgres.url());
-        let folder = Path::new(env!("CARGO_BIN_EXE_fencelock")).parent().unwrap();
-        let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
-        let fixture = Fixture::new().set("OLD", &old).set("NEW", &new).set("PATH", &path);
+        let fixture = Fixture::new().set("OLD", &old).set("NEW", &new);
         let script = fixture.write("job.sh", &format!("#!/bin/sh\n{job}\n"));
         fs::set_permissions(script, fs::Permissions::from_mode(0o755)).unwrap();
 

@@ -4,8 +4,6 @@ use fencelock_testkit::RedisServer;
 
 use crate::support::{Fixture, PATIENT, finish, wait_for_stderr};
 
-const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
-
 #[test]
 fn the_password_file_is_inherited_only_with_the_store() {
     let server = RedisServer::builder().password("sekret").start();
@@ -14,10 +12,10 @@ fn the_password_file_is_inherited_only_with_the_store() {
     fixture.write("pw", "sekret");
     let outer = ["run", "x", "--store-password-file=pw", "--export-token", "--", "sh", "-c"];
     for (script, code) in [
-        ("cd .. && $0 renew x && $0 run y -- $0 run z -- env", 0),
-        ("$0 show x --store $FENCELOCK_STORE", 77),
+        ("cd .. && fencelock renew x && fencelock run y -- fencelock run z -- env", 0),
+        ("fencelock show x --store $FENCELOCK_STORE", 77),
     ] {
-        let ended = fixture.run([&outer[..], &[script, FENCELOCK]].concat());
+        let ended = fixture.run([&outer[..], &[script]].concat());
         assert!(ended.code == code && !ended.stdout.contains("sekret"), "{ended:?}");
     }
 }
@@ -26,7 +24,7 @@ fn the_password_file_is_inherited_only_with_the_store() {
 fn a_denied_call_says_that_the_password_was_removed() {
     let server = RedisServer::builder().password("sekret").start();
     let fixture = Fixture::new().set("FENCELOCK_STORE", &server.url_as("default", "sekret"));
-    let ended = fixture.run(["run", "x", "--", FENCELOCK, "run", "y", "--", "true"]);
+    let ended = fixture.run(["run", "x", "--", "fencelock", "run", "y", "--", "true"]);
     ended.assert_refused(77, &["removed the password", "--store-password-file"]);
 }
 
@@ -37,7 +35,7 @@ fn the_maximum_ttl_is_inherited() {
     let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     assert_eq!(fixture.run(["init", "--max-ttl=1h"]).code, 0);
     for inner in [["renew", "x"], ["acquire", "y"]] {
-        let outer = ["run", "x", "--max-ttl=1h", "--export-token", "--", FENCELOCK];
+        let outer = ["run", "x", "--max-ttl=1h", "--export-token", "--", "fencelock"];
         let ended = fixture.run([&outer[..], &inner, &["--ttl=10m"]].concat());
         assert_eq!(ended.code, 0, "{ended:?}");
     }
@@ -48,7 +46,7 @@ fn a_deadlock_is_reported_without_waiting() {
     let server = RedisServer::start();
     for dialect in ["native", "redislock"] {
         let fixture = Fixture::on(&server).set("FENCELOCK_DIALECT", dialect);
-        let ended = fixture.run(["run", "k", "--", FENCELOCK, "run", "k", "-w1h", "--", "true"]);
+        let ended = fixture.run(["run", "k", "--", "fencelock", "run", "k", "-w1h", "--", "true"]);
         ended.assert_refused(75, &["is busy: held by", "would deadlock"]);
     }
 }
@@ -57,7 +55,6 @@ fn a_deadlock_is_reported_without_waiting() {
 #[test]
 fn enclosing_lock_fails_without_waiting() {
     let server = RedisServer::start();
-    let program = env!("CARGO_BIN_EXE_fencelock");
     for fixture in [Fixture::new(), Fixture::on(&server)] {
         for (outer, inner) in [
             (&["job"][..], "run job -- true"),
@@ -67,7 +64,7 @@ fn enclosing_lock_fails_without_waiting() {
             (&["6a6f62", "--name-hex"], "run job -- true"),
             (&["job", "--limit", "2", "--permits", "2"], "run job --limit 2 -- true"),
         ] {
-            let script = format!("{program} {inner}; exit $?");
+            let script = format!("fencelock {inner}; exit $?");
             let ended = fixture.run([&["run"], outer, &["--", "sh", "-c", &script]].concat());
             assert_eq!(ended.code, 75, "{inner}: {ended:?}");
             ended.assert_one_line(&["lock `job` is busy", "the enclosing `fencelock run`"]);
@@ -78,7 +75,7 @@ fn enclosing_lock_fails_without_waiting() {
             (&["job"], "run job --store sqlite:other.db -- true"),
             (&["job", "--shared"], "run job --shared -- true"),
         ] {
-            let script = format!("{program} {inner}; exit $?");
+            let script = format!("fencelock {inner}; exit $?");
             let ended = fixture.run([&["run"], outer, &["--", "sh", "-c", &script]].concat());
             assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{inner}");
         }
@@ -90,8 +87,8 @@ fn enclosing_lock_fails_without_waiting() {
 fn unrelated_lock_is_awaited() {
     let fixture = Fixture::new();
     let mut holder = fixture.hold(&["job"]);
-    let script = format!("{} run job -- echo had", env!("CARGO_BIN_EXE_fencelock"));
-    let mut waiter = fixture.start(["run", "around", "--", "sh", "-c", &script]);
+    let script = "fencelock run job -- echo had";
+    let mut waiter = fixture.start(["run", "around", "--", "sh", "-c", script]);
     wait_for_stderr(&mut waiter, "waiting for lock `job`");
     fixture.release_holders();
     let ended = finish(&mut waiter);

@@ -319,7 +319,7 @@ fn failed_health_check_reaches_the_workers_after_a_term_to_the_command_alone() {
 
 #[test]
 fn own_loss_of_a_nested_run_reaches_the_step_after_a_term() {
-    let nested = ["run", "outer", "--", env!("CARGO_BIN_EXE_fencelock"), "run"];
+    let nested = ["run", "outer", "--", "fencelock", "run"];
     assert_next_step_gets_one_term(&nested, NEXT_STEP, Cause::Term, Cause::Loss);
 }
 

@@ -34,10 +34,10 @@ fn show_reveals_a_deadlock(fixture: &Fixture) {
     let both = |first: &str, second: &str| {
         let script = format!(
             "touch {first}; until [ -e {second} ]; do sleep 0.01; done; \
-             exec \"$0\" run {second} --label {first}-first -- true"
+             exec fencelock run {second} --label {first}-first -- true"
         );
-        let (label, program) = (format!("{first}-first"), env!("CARGO_BIN_EXE_fencelock"));
-        fixture.start(["run", first, "--label", &label, "--", "sh", "-c", &script, program])
+        let label = format!("{first}-first");
+        fixture.start(["run", first, "--label", &label, "--", "sh", "-c", &script])
     };
     let (mut one, mut other) = (both("a", "b"), both("b", "a"));
     for (name, holder, waiter) in [("a", "a-first", "b-first"), ("b", "b-first", "a-first")] {

@@ -49,8 +49,8 @@ fn nested_call_uses_the_password_file() {
     let ended = fixture.run(["run", "job", "--store-password-file", file, "--", "true"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     let fixture = fixture.set("FENCELOCK_STORE_PASSWORD_FILE", file);
-    let nested = format!("{} run job -n -- true", env!("CARGO_BIN_EXE_fencelock"));
-    let ended = fixture.run(["run", "job", "--", "sh", "-c", &nested]);
+    let nested = "fencelock run job -n -- true";
+    let ended = fixture.run(["run", "job", "--", "sh", "-c", nested]);
     assert_eq!(ended.code, 75, "the nested call authenticates and finds the lock busy: {ended:?}");
 }
 
@@ -180,11 +180,10 @@ fn passwords_in_metadata_and_paths_are_hidden() {
 #[test]
 fn password_command_that_prompts_is_told_that_it_cannot() {
     let server = RedisServer::start();
-    let fixture = Fixture::on(&server).set("FENCELOCK", env!("CARGO_BIN_EXE_fencelock"));
+    let fixture = Fixture::on(&server);
     let terminal = Terminal::start_with(|shell| fixture.prepare(shell));
 
-    terminal
-        .type_in("\"$FENCELOCK\" ls --store-password-command 'head -1 /dev/tty'; echo code=$?\n");
+    terminal.type_in("fencelock ls --store-password-command 'head -1 /dev/tty'; echo code=$?\n");
     terminal.shows("code=78");
     assert!(terminal.screen().contains("cannot prompt"), "{}", terminal.screen());
 }

@@ -7,7 +7,6 @@ use fencelock_testkit::{Authority, Postgres, eventually};
 
 use crate::support::{Fixture, LIMIT, finish};
 
-const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
 const TABLES: &str = "SELECT schemaname FROM pg_tables WHERE tablename LIKE 'fencelock%'";
 
 /// Starts a server on which the role `app` has the password `s3?c#ret`, and returns its URL.
@@ -151,7 +150,7 @@ fn each_password_source_logs_in_needs_postgres() {
         ("FENCELOCK_STORE_PASSWORD_FILE", "password"),
         ("FENCELOCK_STORE_PASSWORD_COMMAND", "cat password"),
     ] {
-        let run = fixture.run_with(&[variable], &["run", "job", "--", FENCELOCK, "show", "job"]);
+        let run = fixture.run_with(&[variable], &["run", "job", "--", "fencelock", "show", "job"]);
         assert_eq!((run.code, &*run.stderr), (0, ""), "{variable:?}");
     }
 

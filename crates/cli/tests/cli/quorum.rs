@@ -90,10 +90,10 @@ fn command_receives_all_stores_and_increasing_tokens() {
         assert_eq!(store, urls(&servers).join(" "));
         last = token;
     }
-    let nested = format!("{} run job -n -- true", env!("CARGO_BIN_EXE_fencelock"));
+    let nested = "fencelock run job -n -- true";
     let ended = Fixture::new().run_with(
         &[("FENCELOCK_STORE", &urls(&servers).join(" "))],
-        &["run", "job", "--", "sh", "-c", &nested],
+        &["run", "job", "--", "sh", "-c", nested],
     );
     assert_eq!(ended.code, 75, "the nested call uses the same quorum: {ended:?}");
 }
@@ -260,8 +260,8 @@ fn password_file_has_one_line_or_one_per_store() {
     for password in passwords {
         assert!(!ended.stdout.contains(password) && !ended.stderr.contains(password), "{ended:?}");
     }
-    let nested = format!("{} run job -n -- true", env!("CARGO_BIN_EXE_fencelock"));
-    let ended = fixture.run(["run", "job", "--", "sh", "-c", &nested]);
+    let nested = "fencelock run job -n -- true";
+    let ended = fixture.run(["run", "job", "--", "sh", "-c", nested]);
     assert_eq!(ended.code, 75, "the nested call authenticates and finds the lock busy: {ended:?}");
 
     for text in ["a\nb\n", "a\nb\nc\nd\n"] {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock_testkit::{Process, RedisServer};
+use fencelock_testkit::RedisServer;
 
 use crate::support::{Fixture, finish};
 
@@ -205,26 +205,7 @@ fn plain_key_without_ttl_never_expires() {
 #[test]
 fn counter_loses_no_updates() {
     let server = RedisServer::start();
-    let fixture = Fixture::on(&server);
-    fixture.write("count", "0");
-    let script = "n=$(cat count); echo $((n + 1)) > count.new; mv count.new count";
-    let worker = format!(
-        "for i in 1 2 3 4 5 6 7 8; do {} run counter -- sh -c '{script}' || exit 1; done",
-        env!("CARGO_BIN_EXE_fencelock")
-    );
-    let mut workers: Vec<Process> = (0..6)
-        .map(|_| {
-            let mut command = std::process::Command::new("sh");
-            fixture.prepare(&mut command);
-            command.args(["-c", &worker]);
-            Process::spawn(command)
-        })
-        .collect();
-    for worker in &mut workers {
-        let finished = worker.wait_within(Duration::from_secs(120));
-        assert!(finished.status.success(), "{finished:?}");
-    }
-    assert_eq!(fixture.read("count").trim(), "48");
+    crate::embedded::assert_counter_loses_no_updates(&Fixture::on(&server));
 }
 
 #[test]

@@ -12,13 +12,11 @@ use fencelock_testkit::Process;
 
 use crate::support::{Fixture, LIMIT, finish};
 
-const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
-
 /// Runs `setup` in a shell that then becomes `fencelock`.
 fn service(fixture: &Fixture, setup: &str, words: &[&str]) -> Process {
     let mut command = Command::new("sh");
     fixture.prepare(&mut command);
-    command.args(["-ac", &format!("{setup}; exec \"$@\""), "sh", FENCELOCK]).args(words);
+    command.args(["-ac", &format!("{setup}; exec \"$@\""), "sh", "fencelock"]).args(words);
     Process::spawn(command)
 }
 
@@ -30,7 +28,7 @@ fn sockets_and_watchdog_are_addressed_to_the_command() {
         exec 3< socket";
     let script = "echo $((LISTEN_PID - $$)) $((WATCHDOG_PID - $$)) $LISTEN_FDS $FENCELOCK_NAME \
         $LISTEN_PIDFDID $FENCELOCK_TOKEN; cat <&3";
-    for wrapper in [&["run"][..], &["elect"], &["run", "outer", "--", FENCELOCK, "run"]] {
+    for wrapper in [&["run"][..], &["elect"], &["run", "outer", "--", "fencelock", "run"]] {
         let words = [wrapper, &["job", "--", "sh", "-c", script]].concat();
         let ended = finish(&mut service(&fixture, setup, &words));
         assert_eq!(ended.stdout, "0 0 1 job\nrequest\n", "{ended:?}");

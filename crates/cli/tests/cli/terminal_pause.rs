@@ -8,9 +8,9 @@ use crate::support::{Fixture, LIMIT};
 const LONG_PAUSE: &str = " in 2s; Ctrl-C now quits";
 
 fn elect(arguments: &str) -> (Fixture, Terminal) {
-    let fixture = Fixture::new().set("FENCELOCK", env!("CARGO_BIN_EXE_fencelock"));
+    let fixture = Fixture::new();
     let terminal = Terminal::start_with(|shell| fixture.prepare(shell));
-    terminal.type_in(&format!("\"$FENCELOCK\" elect job {arguments}\n"));
+    terminal.type_in(&format!("fencelock elect job {arguments}\n"));
     (fixture, terminal)
 }
 

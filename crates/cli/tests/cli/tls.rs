@@ -18,9 +18,8 @@ fn commands_work_with_mutual_tls() {
     let url = format!("{}{files}", server.tls_url());
     let fixture = Fixture::new();
     // A nested call inherits the certificate paths, which are not secret.
-    let shows = "echo $FENCELOCK_STORE; exec \"$0\" show job";
-    let nested = [env!("CARGO_BIN_EXE_fencelock")];
-    let words = [&["run", "job", "--store", &url, "--", "sh", "-c", shows][..], &nested].concat();
+    let shows = "echo $FENCELOCK_STORE; exec fencelock show job";
+    let words = ["run", "job", "--store", &url, "--", "sh", "-c", shows];
     let ended = fixture.run(words);
     assert_eq!(ended.code, 0, "{ended:?}");
     assert_eq!(ended.stdout.lines().next(), Some(&url[..]), "{ended:?}");

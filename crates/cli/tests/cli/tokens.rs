@@ -108,11 +108,10 @@ fn an_acquired_lock_outlives_its_process() {
 #[test]
 fn unwritable_token_releases_the_lock() {
     let fixture = Fixture::new();
-    let program = env!("CARGO_BIN_EXE_fencelock");
     for output in ["> /dev/full", ">&-", "--json > /dev/full", "--json >&-"] {
         let mut command = Command::new("sh");
         fixture.prepare(&mut command);
-        command.args(["-c", &format!("{program} acquire k {output}")]);
+        command.args(["-c", &format!("fencelock acquire k {output}")]);
         let ended = finish(&mut Process::spawn(command));
         assert_eq!(ended.code, 70, "{output}: {ended:?}");
         ended.assert_one_line(&["token", "`k`", "released"]);
@@ -121,7 +120,7 @@ fn unwritable_token_releases_the_lock() {
     let mut command = Command::new("sh");
     fixture.prepare(&mut command);
     // Discarding the output deliberately is not a write failure.
-    command.args(["-c", &format!("{program} acquire k > /dev/null")]);
+    command.args(["-c", "fencelock acquire k > /dev/null"]);
     assert_eq!(finish(&mut Process::spawn(command)).code, 0);
     assert_eq!(fixture.run(["show", "k"]).code, 0);
 }
@@ -144,7 +143,7 @@ fn force_without_a_terminal_needs_yes() {
     // `setsid` removes the terminal, even if the tests run in one.
     let mut command = Command::new("setsid");
     fixture.prepare(&mut command);
-    command.args(["--wait", env!("CARGO_BIN_EXE_fencelock"), "release", "k", "--force"]);
+    command.args(["--wait", "fencelock", "release", "k", "--force"]);
     let refused = finish(&mut Process::spawn(command));
     refused.assert_refused(64, &["--yes"]);
     assert_eq!(fixture.run(["show", "k"]).code, 0);
@@ -169,8 +168,8 @@ fn force_with_json_prints_the_lock() {
 fn force_at_a_terminal(fixture: &Fixture, answer: &str) -> crate::support::Finished {
     let mut command = Command::new("script");
     fixture.prepare(&mut command);
-    let force = format!("{} release 'the job' --force", env!("CARGO_BIN_EXE_fencelock"));
-    command.args(["--quiet", "--return", "--command", &force, "/dev/null"]);
+    let force = "fencelock release 'the job' --force";
+    command.args(["--quiet", "--return", "--command", force, "/dev/null"]);
     fixture.write("answer", answer);
     command.stdin(Stdio::from(std::fs::File::open(fixture.path("answer")).unwrap()));
     finish(&mut Process::spawn_with_stdin(command))

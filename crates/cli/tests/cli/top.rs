@@ -28,7 +28,6 @@ impl<'a> Terminal<'a> {
     fn command(fixture: &Fixture, words: &[&str]) -> Command {
         let mut command = crate::support::default_signals::command("tmux");
         fixture.prepare(&mut command);
-        command.env("F", env!("CARGO_BIN_EXE_fencelock")).env_remove("TMUX");
         command.args(["-u", "-f", "/dev/null", "-S"]).arg(fixture.path("tmux")).args(words);
         command
     }
@@ -70,7 +69,7 @@ fn locks_can_be_sorted_filtered_and_inspected_needs_tmux() {
     let fixture = Fixture::new();
     fixture.acquire(&["zebra", "--ttl", "1h", "--meta", "team=billing"]);
     fixture.acquire(&["apple", "--ttl", "1h"]);
-    let top = Terminal::start(&fixture, "$F top");
+    let top = Terminal::start(&fixture, "fencelock top");
     top.expect("> apple");
     top.expect("###### 59m");
     top.expect(&fixture.run(["show", "apple", "--json"]).objects()[0]["fencing_token"].to_string());
@@ -95,7 +94,7 @@ fn long_names_keep_their_end_and_labels_use_spare_room_needs_tmux() {
         fixture.acquire(&[&name, "--ttl=1h", "--label=invoicer"]);
     }
     fixture.acquire(&["job", "--ttl=1h", "--label=nightly-billing-export"]);
-    let top = Terminal::start(&fixture, "$F top");
+    let top = Terminal::start(&fixture, "fencelock top");
     assert!(top.expect("invoice:123 invoicer").contains("invoice:124 invoicer"));
     top.press(&["/job", "Enter"]).expect("nightly-billing-export");
 }
@@ -110,7 +109,7 @@ fn names_and_metadata_are_printed_as_text_needs_tmux() {
         let mutex = client.mutex("a\x1b[2J").label("b\x1b[2J").metadata("c", "\x1b[2J\u{202e}d");
         let _ticket = mutex.ttl(10 * LIMIT).lock().await.unwrap().leak().await.unwrap();
     });
-    let top = Terminal::start(&fixture, "$F top --store sqlite:locks.db");
+    let top = Terminal::start(&fixture, "fencelock top --store sqlite:locks.db");
     assert!(top.expect("b\u{fffd}[2J").contains("a\\u{1b}[2J"));
     top.press(&["Enter"]).expect("c=[2Jd");
 }
@@ -124,7 +123,7 @@ fn actions_need_confirmation_and_spare_a_newer_holder_needs_tmux() {
     assert_eq!(quorum.run(["init"]).code, 0);
     for fixture in [Fixture::new(), Fixture::on(&servers[0]), quorum] {
         let token = fixture.acquire(&["job", "--ttl", "1m"]);
-        let top = Terminal::start(&fixture, "$F top");
+        let top = Terminal::start(&fixture, "fencelock top");
         top.expect("> job");
         top.press(&["x", "Enter"]).expect("Cancelled");
         top.press(&["r", "y"]).expect("no process renews job");
@@ -149,7 +148,7 @@ fn an_outage_is_marked_and_other_dialects_are_read_only_needs_tmux() {
     let server = RedisServer::start();
     server.cli(&["SET", "job", "token"]);
     let fixture = Fixture::at(&server.url());
-    let top = Terminal::start(&fixture, "$F top --dialect plain");
+    let top = Terminal::start(&fixture, "fencelock top --dialect plain");
     top.expect("no expiry");
     server.freeze();
     top.expect("STALE: ");
@@ -164,7 +163,8 @@ fn an_outage_is_marked_and_other_dialects_are_read_only_needs_tmux() {
 fn the_terminal_is_restored_on_every_exit_needs_tmux() {
     for exit in [Ok("q"), Ok("C-c"), Ok("C-z"), Err(Signal::TERM), Err(Signal::HUP)] {
         let fixture = Fixture::new();
-        let top = Terminal::start(&fixture, "a=$(stty -g); sh -c 'echo $$ >pid; exec $F top'");
+        let top =
+            Terminal::start(&fixture, "a=$(stty -g); sh -c 'echo $$ >pid; exec fencelock top'");
         top.expect("q quit");
         match exit {
             Ok(key) => _ = top.press(&[key]),
@@ -195,7 +195,7 @@ fn ls_shows_progress_during_a_long_scan_needs_tmux() {
     let proxy = Proxy::start(&server);
     proxy.delay_replies(std::time::Duration::from_millis(100));
     let fixture = Fixture::new().set("FENCELOCK_STORE", &proxy.url());
-    let ls = Terminal::start(&fixture, "$F ls k1 --dialect plain >list; echo code=$?");
+    let ls = Terminal::start(&fixture, "fencelock ls k1 --dialect plain >list; echo code=$?");
     ls.expect("scanning for");
     proxy.delay_replies(std::time::Duration::ZERO);
     assert!(!ls.expect("code=0").contains("scanning for"));
@@ -209,9 +209,9 @@ fn a_stalled_first_request_is_retried_and_can_be_interrupted_needs_tmux() {
     let proxy = Proxy::start(&server);
     let fixture = Fixture::at(&proxy.url()).set("FENCELOCK_CONNECT_TIMEOUT", "1h");
     proxy.hold_requests();
-    let top = Terminal::start(&fixture, "$F top");
+    let top = Terminal::start(&fixture, "fencelock top");
     proxy.wait_for_held_requests(1);
-    top.press(&["C-c"]).press(&["echo code $?; $F top", "Enter"]).expect("code 130");
+    top.press(&["C-c"]).press(&["echo code $?; fencelock top", "Enter"]).expect("code 130");
 
     std::thread::sleep(std::time::Duration::from_millis(1_500));
     proxy.heal();

@@ -12,7 +12,7 @@ use crate::support::{Fixture, finish_within};
 const COUNTED_WITHIN: Duration = Duration::from_secs(300);
 
 fn count(fixture: &Fixture, processes: usize, runs: usize, flags: &str) {
-    count_with(&["$FENCELOCK"], fixture, processes, runs, flags);
+    count_with(&["fencelock"], fixture, processes, runs, flags);
 }
 
 /// Starts `processes` shells that each add one `runs` times. The shells alternate between `programs`.
@@ -59,7 +59,7 @@ fn plain_dialect_loses_no_updates() {
 #[ignore = "needs PostgreSQL and the released binary in RELEASED_FENCELOCK; testing/nightly builds it"]
 fn the_released_binary_and_this_one_exclude_each_other_needs_release() {
     let released = std::env::var("RELEASED_FENCELOCK").expect("RELEASED_FENCELOCK is set");
-    let programs = [released.as_str(), "$FENCELOCK"];
+    let programs = [released.as_str(), "fencelock"];
     count_with(&programs, &Fixture::new(), 8, 50, "");
     for dialect in ["native", "plain", "redislock", "redisson", "redisson-rw", "symfony"] {
         let server = RedisServer::start();

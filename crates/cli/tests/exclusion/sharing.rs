@@ -61,7 +61,7 @@ fn fixtures() -> (RedisServer, Vec<Fixture>) {
 /// Starts a shell that repeats `fencelock run FLAGS -- WITNESS...` sequentially, `runs` times.
 fn run_repeatedly(fixture: &Fixture, runs: usize, flags: &str, witness: &str) -> Process {
     fixture.shell(&format!(
-        "i=0; while [ $i -lt {runs} ]; do \"$FENCELOCK\" run job -q {flags} -- {witness} \
+        "i=0; while [ $i -lt {runs} ]; do fencelock run job -q {flags} -- {witness} \
          || exit $?; i=$((i+1)); done"
     ))
 }
@@ -77,8 +77,7 @@ fn assert_all_succeed(shells: Vec<Process>) {
 const STAY: &str = "sh -c 'echo inside $PPID; while :; do sleep 0.5; done'";
 
 fn stay(fixture: &Fixture, flags: &str, witness: &str) -> Process {
-    let mut shell =
-        fixture.shell(&format!("exec \"$FENCELOCK\" run job {flags} -- {witness} {STAY}"));
+    let mut shell = fixture.shell(&format!("exec fencelock run job {flags} -- {witness} {STAY}"));
     shell.wait_for_stdout(LIMIT, "inside ");
     shell
 }
@@ -149,9 +148,8 @@ fn killed_holder_frees_its_permit_after_its_command_dies() {
         let mut killed = stay(&fixture, flags, "sh slots.sh 2 1");
         let mut stays = stay(&fixture, flags, "sh slots.sh 2 1");
         let (gone, left) = (group(&killed).unwrap(), group(&stays).unwrap());
-        let mut next = fixture.shell(
-            "exec \"$FENCELOCK\" run job --limit 2 --ttl 5s -- sh slots.sh 2 1 echo entered",
-        );
+        let mut next = fixture
+            .shell("exec fencelock run job --limit 2 --ttl 5s -- sh slots.sh 2 1 echo entered");
         wait_for_stderr(&mut next, "waiting for lock `job`");
         killed.signal(Signal::KILL);
         // The killed holder's slot is free only once its whole group has exited.
@@ -172,7 +170,7 @@ fn writer_follows_a_killed_reader_after_its_command_dies() {
         let mut killed = stay(&fixture, "--shared --ttl 5s", "sh rw.sh s");
         let gone = group(&killed).unwrap();
         let mut writer =
-            fixture.shell("exec \"$FENCELOCK\" run job --ttl 5s -- sh rw.sh x echo entered");
+            fixture.shell("exec fencelock run job --ttl 5s -- sh rw.sh x echo entered");
         wait_for_stderr(&mut writer, "waiting for lock `job`");
         killed.signal(Signal::KILL);
         let ended = finish(&mut writer);

@@ -62,6 +62,7 @@ impl Driver {
             .args(options)
             .arg("--")
             .args(command)
+            .env("PATH", super::program::search_path(&driver_path()))
             .env("DIR", directory.path())
             .stdin(Stdio::null())
             .stdout(File::create(directory.path().join("stdout")).unwrap())

@@ -8,8 +8,6 @@ use fencelock_testkit::{Process, Witness};
 
 use super::Fixture;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_fencelock");
-
 impl Fixture {
     /// Returns the URL of an independent embedded store in the same directory.
     pub(crate) fn other_store(&self, name: &str) -> String {
@@ -36,11 +34,11 @@ impl Fixture {
         Process::spawn(command)
     }
 
-    /// Starts a shell script with the program's path in `$FENCELOCK`.
+    /// Starts a shell script in this fixture's environment.
     pub(crate) fn shell(&self, script: &str) -> Process {
         let mut command = Command::new("sh");
         self.prepare(&mut command);
-        command.env("FENCELOCK", PROGRAM).args(["-c", script]);
+        command.args(["-c", script]);
         Process::spawn(command)
     }
 }

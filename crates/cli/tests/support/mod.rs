@@ -5,6 +5,7 @@ pub(crate) mod default_signals;
 pub(crate) mod driver;
 pub(crate) mod exclusion;
 pub(crate) mod faults;
+pub(crate) mod program;
 pub(crate) mod terminal;
 
 use std::ffi::OsStr;
@@ -97,7 +98,7 @@ impl Fixture {
         &self,
         arguments: impl IntoIterator<Item = A>,
     ) -> Command {
-        let mut command = default_signals::command(env!("CARGO_BIN_EXE_fencelock"));
+        let mut command = default_signals::command(program::path());
         self.prepare(&mut command);
         command.args(arguments);
         command
@@ -111,6 +112,7 @@ impl Fixture {
             }
         }
         command
+            .env("PATH", program::search_path(program::path()))
             .env("HOME", self.home.path())
             .env("XDG_STATE_HOME", self.state())
             .env("XDG_CONFIG_HOME", self.home.path().join("config"))

@@ -22,7 +22,7 @@ pub(crate) struct Terminal {
 impl Terminal {
     pub(crate) fn start() -> Self {
         Self::start_with(|shell| {
-            shell.env("RUN", driver_path());
+            shell.env("PATH", super::program::search_path(&driver_path()));
         })
     }
 

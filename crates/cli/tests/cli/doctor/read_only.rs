@@ -6,7 +6,7 @@ use fencelock_testkit::Process;
 
 use crate::support::{Finished, Fixture, finish};
 
-const CREATE: &str = r#""$FENCELOCK" run job -- true"#;
+const CREATE: &str = "fencelock run job -- true";
 const MOUNT: &str = "mount --bind -o ro disk disk";
 const RUN: &str = "run job -- true";
 
@@ -18,13 +18,12 @@ fn run_after(setup: &[&str], arguments: &str) -> Finished {
         r#"mkdir -m 755 disk
         export XDG_STATE_HOME="$PWD/disk"
         {setup}
-        exec setpriv --bounding-set=-all --inh-caps=-all "$FENCELOCK" {arguments}"#
+        exec setpriv --bounding-set=-all --inh-caps=-all fencelock {arguments}"#
     );
 
     let fixture = Fixture::new();
     let mut command = Command::new("unshare");
     fixture.prepare(&mut command);
-    command.env("FENCELOCK", env!("CARGO_BIN_EXE_fencelock"));
     command.args(["--user", "--map-root-user", "--mount", "sh", "-ec", &script]);
     finish(&mut Process::spawn(command))
 }

@@ -58,7 +58,6 @@ fn documented_steps_publish_with_the_lock_on_redis() {
     fixture.write("publish.sh", publish_script());
 
     let session = block(SHELL_GUIDE, "console", 0)
-        .replace("$ fencelock", concat!("$ '", env!("CARGO_BIN_EXE_fencelock"), "'"))
         .replace("redis://localhost/", &format!("'{}?{PATIENT}'", server.url()));
     for line in session.lines().filter_map(|line| line.strip_prefix("$ ")) {
         let mut shell = default_signals::command("sh");

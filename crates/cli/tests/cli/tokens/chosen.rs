@@ -46,7 +46,7 @@ fn running_predecessor_exits_without_releasing() {
 fn a_command_can_renew_but_not_shorten_the_lock_of_its_run() {
     let server = RedisServer::start();
     let run = ["run", "k", "--chosen-token=w", "--export-token", "--"];
-    let renew = [env!("CARGO_BIN_EXE_fencelock"), "renew", "k", "--ttl=1s"];
+    let renew = ["fencelock", "renew", "k", "--ttl=1s"];
     for (flag, code) in [("--quiet", 0), ("--exact", 64)] {
         let ended = redislock(&server).run([&run[..], &renew, &[flag]].concat());
         assert_eq!(ended.code, code, "{ended:?}");
