@@ -41,6 +41,18 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.write_line(f"ignored: needs {requirement}")
 
 
+@pytest.fixture(scope="session", autouse=True)
+def without_own_settings(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Keeps the developer's variables and configuration files from the programs under test."""
+    for_tests = {"FENCELOCK_BINARY", "FENCELOCK_REDIS_SERVER"}
+    for variable in set(os.environ) - for_tests:
+        is_setting = variable.startswith(("CELERY_", "DJANGO_", "FENCELOCK_", "PG", "PSQL", "XDG_"))
+        if is_setting or variable.lower().endswith("_proxy"):
+            del os.environ[variable]
+
+    os.environ["HOME"] = str(tmp_path_factory.mktemp("home"))
+
+
 @pytest.fixture(scope="session")
 def server() -> Iterator[Redis]:
     with redis_server() as running:

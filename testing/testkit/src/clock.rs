@@ -180,6 +180,8 @@ fn cache_directory() -> PathBuf {
     cache
         .map(|cache| cache.join("fencelock-testkit"))
         .into_iter()
+        // `LD_PRELOAD` is split at these characters, and has no way to quote them.
+        .filter(|path| !path.to_string_lossy().contains([' ', ':']))
         .chain([fallback])
         .find(|path| std::fs::create_dir_all(path).is_ok())
         .expect("the cache directory or the temporary directory can be written")

@@ -1,14 +1,49 @@
-//! The crate's only unsafe code, which runs in a child between `fork` and `exec`.
+//! The crate's only unsafe code, which runs before `main`, or in a child between `fork` and `exec`.
 //!
 //! Relies on rustix making bare system calls here: after `fork` in a process with threads only
 //! async-signal-safe calls are allowed, so nothing in the closure may allocate or lock.
 #![allow(unsafe_code)]
 
+use std::env;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
+
+/// The beginnings of the variables with which a developer configures the programs that tests run.
+const SETTINGS: &[&str] = &[
+    "BASH_ENV",
+    "CDPATH",
+    "CLICOLOR",
+    "COLUMNS",
+    "LANG",
+    "LC_",
+    "NO_COLOR",
+    "NOTIFY_SOCKET",
+    "PG",
+    "POSIXLY_CORRECT",
+    "PSQL",
+    "REDISCLI_",
+    "SHELL",
+    "TMUX",
+    "WATCHDOG_",
+];
+
+/// Removes those variables from every test program. The PostgreSQL store reads them in the test's
+/// own process, where changing them is safe only before the first thread starts.
+#[used]
+#[cfg_attr(target_os = "linux", unsafe(link_section = ".init_array"))]
+static BEFORE_MAIN: extern "C" fn() = remove_settings;
+
+extern "C" fn remove_settings() {
+    for (name, _) in env::vars_os() {
+        if SETTINGS.iter().any(|start| name.to_string_lossy().starts_with(start)) {
+            // SAFETY: the program has only one thread before `main`.
+            unsafe { env::remove_var(name) };
+        }
+    }
+}
 
 /// Lets the kernel kill the child when the *thread* that spawns it ends.
 pub(crate) fn die_with_spawning_thread(command: &mut Command) {

@@ -8,6 +8,7 @@ use std::{
 };
 
 use fencelock_core::Acquired;
+use fencelock_postgres::PostgresStore;
 use fencelock_store::Store;
 use fencelock_testkit::{Authority, PgBouncer, Postgres, eventually};
 
@@ -150,22 +151,60 @@ async fn nothing_is_prepared_through_a_pooler_needs_pgbouncer() {
 #[ignore = "needs PgBouncer"]
 async fn a_pooler_that_was_taken_for_a_server_fails_no_request_needs_pgbouncer() {
     let server = Postgres::builder().setting("log_statement", "all").start();
-    let pooler = PgBouncer::start_with(&server, &["default_pool_size = 1"]);
-    let _ = take(&store(&pooler.url()), "held").await;
-    let backend = "FROM pg_stat_activity WHERE application_name = 'fencelock'";
-    let pid = server.sql(&format!("SELECT pid {backend}")).trim().parse().unwrap();
-    let port = announcing_proxy(pooler.port(), pid);
-    let store = store(&format!("postgres://postgres@127.0.0.1:{port}/postgres?sslmode=disable"));
-    warm_up(&store).await;
+    let mut settings = vec!["default_pool_size = 1"];
+    // Older versions lack the setting, and behave as if it were 0.
+    if PgBouncer::version() >= (1, 21) {
+        settings.push("max_prepared_statements = 0");
+    }
+    let pooler = PgBouncer::start_with(&server, &settings);
+    let store = mistake_for_a_server(&server, &pooler).await;
     let prepared = prepared_executions(&server);
     assert!(prepared > 0);
 
-    server.sql(&format!("SELECT pg_terminate_backend({pid}, 30000)"));
+    replace_backend(&server, &pooler);
+    assert!(matches!(acquire(&store, &request("held")).await.unwrap(), Acquired::Busy(_)));
+    assert!(server.log().contains("does not exist"), "the new backend lacked the statements");
+
+    warm_up(&store).await;
+    assert_eq!(prepared_executions(&server), prepared);
+}
+
+/// With this setting, the default since 1.24, PgBouncer prepares statements under names of its own.
+#[tokio::test]
+#[ignore = "needs PgBouncer 1.21"]
+async fn a_preparing_pooler_that_was_taken_for_a_server_fails_no_request_needs_pgbouncer121() {
+    let server = Postgres::builder().setting("log_statement", "all").start();
+    let settings = ["default_pool_size = 1", "max_prepared_statements = 200"];
+    let pooler = PgBouncer::start_with(&server, &settings);
+    let store = mistake_for_a_server(&server, &pooler).await;
+    let renamed_executions = || server.log().matches("execute PGBOUNCER_").count();
+    assert!(renamed_executions() > 0);
+
+    replace_backend(&server, &pooler);
+    assert!(matches!(acquire(&store, &request("held")).await.unwrap(), Acquired::Busy(_)));
+    assert!(!server.log().contains("does not exist"), "the pooler prepared the statements again");
+
+    let renamed = renamed_executions();
+    warm_up(&store).await;
+    assert_eq!(renamed_executions(), renamed);
+}
+
+const BACKEND: &str = "FROM pg_stat_activity WHERE application_name = 'fencelock'";
+
+/// Locks `held`, and returns another store, which has prepared its statements through `pooler`.
+async fn mistake_for_a_server(server: &Postgres, pooler: &PgBouncer) -> PostgresStore {
+    let _ = take(&store(&pooler.url()), "held").await;
+    let pid = server.sql(&format!("SELECT pid {BACKEND}")).trim().parse().unwrap();
+
+    let port = announcing_proxy(pooler.port(), pid);
+    let store = store(&format!("postgres://postgres@127.0.0.1:{port}/postgres?sslmode=disable"));
+    warm_up(&store).await;
+    store
+}
+
+fn replace_backend(server: &Postgres, pooler: &PgBouncer) {
+    server.sql(&format!("SELECT pg_terminate_backend(pid, 30000) {BACKEND}"));
     eventually(PATIENCE, "the pooler notices", || {
         pooler.log().lines().any(|line| line.contains(" S-") && line.contains("closing because"))
     });
-    assert!(matches!(acquire(&store, &request("held")).await.unwrap(), Acquired::Busy(_)));
-    assert!(server.log().contains("does not exist"), "the new backend lacked the statements");
-    warm_up(&store).await;
-    assert_eq!(prepared_executions(&server), prepared);
 }

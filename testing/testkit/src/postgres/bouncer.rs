@@ -58,6 +58,19 @@ impl PgBouncer {
         pooler
     }
 
+    /// Returns the major and minor version of the installed PgBouncer.
+    #[must_use]
+    pub fn version() -> (u32, u32) {
+        let mut command = Command::new(program().expect("PgBouncer is installed"));
+        let output = command.arg("--version").output().expect("PgBouncer runs");
+
+        let text = String::from_utf8_lossy(&output.stdout);
+        let mut numbers = text.split([' ', '.', '\n']).filter_map(|word| word.parse().ok());
+        let major = numbers.next().expect("a major version");
+        let minor = numbers.next().expect("a minor version");
+        (major, minor)
+    }
+
     /// Returns whether PgBouncer and PostgreSQL can be found.
     #[must_use]
     pub fn is_installed() -> bool {
