@@ -16,10 +16,11 @@ impl Machine {
     /// Creates a machine without Redis, whose `apt-get` runs `apt_get`.
     fn new(system: &str, apt_get: &str) -> Self {
         let machine = Self(TempDir::new().unwrap());
-        for tool in ["chmod", "dirname", "env", "id", "rm", "sh", "tee"] {
+        for tool in ["chmod", "dirname", "env", "id", "rm", "sed", "sh", "tee"] {
             machine.add_program(tool, &format!("exec /bin/{tool} \"$@\""));
         }
         machine.add_program("sudo", "exec \"$@\"");
+        machine.add_program("systemctl", "echo \"$@\" >>services");
         machine.add_program("uname", &format!("echo {system}"));
         machine.add_program("apt-get", &format!("[ ! -x policy ] || : >guarded\n{apt_get}"));
 
@@ -27,10 +28,14 @@ impl Machine {
         assert!(install.contains("policy=/usr/sbin/policy-rc.d"));
         fs::create_dir(machine.path("testing")).unwrap();
         fs::write(
-            machine.path("testing/install"),
-            install.replace("/usr/sbin/policy-rc.d", "policy"),
+            machine.path("testing/install.sh"),
+            install
+                .replace("/usr/sbin/policy-rc.d", "policy")
+                .replace("/lib/systemd/system/", "")
+                .replace("/etc/init.d/", "init.d/"),
         )
         .unwrap();
+        machine.add_program("testing/install", "exec /bin/bash testing/install.sh");
         fs::write(machine.path("testing/run"), include_str!("../../../run")).unwrap();
         machine
     }
@@ -53,7 +58,7 @@ impl Machine {
     fn run(&self, script: &str) -> Output {
         // A test that runs in the background would otherwise pass on an ignored SIGINT.
         let mut command = Command::new("/usr/bin/env");
-        command.args(["--default-signal", "/bin/bash", script]).process_group(0);
+        command.args(["--default-signal", "/bin/bash"]).args(script.split(' ')).process_group(0);
         command.env_clear().env("PATH", self.0.path()).current_dir(self.0.path());
         command.output().unwrap()
     }
@@ -86,4 +91,46 @@ fn mac_is_told_what_to_run_instead() {
 
     assert_eq!(output.status.code(), Some(69), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains(".ci/run serverless"));
+}
+
+#[test]
+fn only_a_new_service_is_disabled() {
+    for ending in ["exit 0", "kill -INT 0"] {
+        let machine = Machine::new("Linux", &format!(": >redis-server.service; {ending}"));
+        fs::write(machine.path("postgresql.service"), "").unwrap();
+        machine.run("testing/install");
+
+        let calls = fs::read_to_string(machine.path("services")).unwrap();
+        assert_eq!(calls, "disable redis-server\n", "{ending}");
+    }
+}
+
+#[test]
+fn only_a_crate_that_needs_a_server_installs_anything() {
+    for (arguments, installs) in [
+        ("--help", false),
+        ("-p fencelock-core", false),
+        ("-p fencelock-sqlite --lib", false),
+        ("-p fencelock-core -p fencelock-cli", true),
+    ] {
+        let machine = Machine::new("Linux", "exit 0");
+        let output = machine.run(&format!("testing/run {arguments}"));
+
+        assert_eq!(machine.path("guarded").exists(), installs, "{arguments}: {output:?}");
+    }
+}
+
+#[test]
+fn old_server_or_missing_tool_stops_the_run_before_the_build() {
+    for (version, message) in
+        [("6.0.16", "testing/servers"), ("7.0.15", "mount"), ("10.0.0", "script")]
+    {
+        let machine = Machine::new("Linux", "exit 0");
+        machine.add_program("redis-server", &format!("echo Redis server v={version} bits=64"));
+        machine.add_program("cargo", ": >built");
+        let output = machine.run("testing/run");
+
+        assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
+        assert!(!output.status.success() && !machine.path("built").exists(), "{output:?}");
+    }
 }

@@ -5,4 +5,5 @@ mod install;
 mod layers;
 mod links;
 mod releases;
+mod report;
 mod safety;
