@@ -1,6 +1,7 @@
-//! Judges the history of a run. Except for leases, the checks skip the time of the disturbance.
+//! Judges the history of a run. Most checks skip the time of the disturbance.
 
 mod rules;
+mod wait_limit;
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 

@@ -8,12 +8,12 @@
 //! |---|---|
 //! | `FENCELOCK_SEEDS` | Selects one seed, or a range such as `0..300`. |
 //! | `FENCELOCK_MATCHING` | Keeps the scenarios that have all of these words, such as `Quorum Burst`. |
-//! | `FENCELOCK_EXPLORE` | Fails only if exclusion breaks or grants stop, and prints the rest. |
-//! | `FENCELOCK_TRACE` | Prints every reply. |
+//! | `FENCELOCK_TRACE` | Prints every reply, and each acquire that gets none. |
 
 mod backlog;
 mod call;
 mod checks;
+mod exceptions;
 mod history;
 mod network;
 mod overload;
@@ -21,6 +21,7 @@ mod remote;
 mod run;
 mod scenario;
 mod server;
+mod traffic;
 mod yardstick;
 
 use std::{
@@ -32,10 +33,7 @@ use std::{
     thread,
 };
 
-use crate::{
-    checks::{Check, Violation},
-    scenario::Scenario,
-};
+use crate::scenario::Scenario;
 
 fn seeds() -> Range<u64> {
     let seeds = std::env::var("FENCELOCK_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
@@ -46,19 +44,12 @@ fn seeds() -> Range<u64> {
     }
 }
 
-/// Runs a scenario, and returns the first violation of each check.
-fn violations(scenario: &Scenario) -> Vec<Violation> {
+/// Runs a scenario, and describes the first violation of each check.
+fn failure(scenario: &Scenario) -> Option<String> {
     let mut violations = checks::judge(scenario, &run::run(scenario));
     violations.sort_by_key(|(check, _)| *check);
     violations.dedup_by_key(|(check, _)| *check);
-    violations
-}
 
-fn failure(scenario: &Scenario) -> Option<String> {
-    describe(scenario, &violations(scenario))
-}
-
-fn describe(scenario: &Scenario, violations: &[Violation]) -> Option<String> {
     let lines: Vec<_> =
         violations.iter().map(|(check, what)| format!("{check:?}: {what}")).collect();
     (!lines.is_empty()).then(|| format!("{scenario:?}\n  {}", lines.join("\n  ")))
@@ -71,14 +62,10 @@ fn every_seed_makes_progress() {
     let scenarios: Vec<_> = seeds().map(Scenario::of).filter(matches).collect();
     assert!(!scenarios.is_empty(), "no seed is selected");
     let (next, failures) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
-    let explores = std::env::var("FENCELOCK_EXPLORE").is_ok();
-    let is_fatal =
-        |(check, _): &Violation| !explores || matches!(check, Check::Exclusion | Check::Standstill);
     let work = || {
         while let Some(scenario) = scenarios.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let violations = violations(scenario);
-            describe(scenario, &violations).inspect(|failure| println!("{failure}"));
-            if violations.iter().any(is_fatal) {
+            if let Some(failure) = failure(scenario) {
+                println!("{failure}");
                 failures.lock().expect("no panic").push(scenario.seed);
             }
         }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use fencelock::Client;
-use fencelock_core::{ListenerId, Moment, StoreNow};
+use fencelock_core::{AcquireRequest, Acquired, ListenerId, Moment, StoreNow};
 use fencelock_quorum::QuorumStore;
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Hints, Modes, Outcome, Reply, Store, StoreError,
@@ -22,6 +22,7 @@ use crate::{
     network::{Connection, Direction, Network, State, store_now},
     scenario::StoreKind,
     server::Server,
+    traffic::{Acquire, Answer},
 };
 
 static IS_TRACED: LazyLock<bool> = LazyLock::new(|| std::env::var("FENCELOCK_TRACE").is_ok());
@@ -50,6 +51,31 @@ pub(crate) fn client(network: &Arc<Network>, client: usize, kind: StoreKind) -> 
 impl Remote {
     pub(crate) fn new(network: &Arc<Network>, connection: Connection, kind: StoreKind) -> Self {
         Self { network: Arc::clone(network), connection, kind, is_closed: AtomicBool::new(false) }
+    }
+
+    /// Sends an acquire, and records what became of it.
+    async fn recorded_acquire(&self, request: AcquireRequest, by: Moment) -> StoreResult<Acquired> {
+        let names = request.names.clone();
+        let sent = self.network.clock.now();
+        let result = self.call(by, move |server, now| server.acquire(request, now)).await;
+        let ended = self.network.clock.now();
+
+        let answer = match result.as_ref().map(|reply| &reply.answer) {
+            Ok(Acquired::Granted(grant)) => Answer::Granted { remaining: grant.remaining },
+            Ok(_) => Answer::NotGranted,
+            Err(_) => Answer::Missing,
+        };
+        let mut state = self.network.state();
+        if let Some(start) = state.recording_since {
+            let time = sent.saturating_since(start)..ended.saturating_since(start);
+            let overdue = sent.saturating_since(by);
+            let acquire = Acquire { connection: self.connection, names, time, overdue, answer };
+            if *IS_TRACED && answer == Answer::Missing {
+                println!("{acquire:?}");
+            }
+            state.traffic.acquires.push(acquire);
+        }
+        result
     }
 
     /// Sends a request, which the server executes even if the caller stops waiting.
@@ -94,7 +120,12 @@ impl Remote {
                 Ok(())
             })?;
             match self.network.clock.timeout_at(by, reply).await {
-                Some(Ok(Some(reply))) => Ok(reply),
+                Some(Ok(Some(reply))) => {
+                    let took = self.network.clock.now().saturating_since(sent);
+                    let traffic = &mut self.network.state().traffic;
+                    traffic.slowest_reply = traffic.slowest_reply.max(took);
+                    Ok(reply)
+                }
                 _ => {
                     self.network.clock.sleep_until(by).await;
                     Err(StoreError::unknown("the request timed out"))
@@ -120,11 +151,13 @@ macro_rules! forward {
         Box::pin(async { Ok(Reply::new(None)) })
     }};
     ($this:ident.$method:ident($by:ident)) => { $this.call($by, |_, _| ()) };
+    ($this:ident.acquire($request:ident, $by:ident)) => {
+        Box::pin($this.recorded_acquire($request.to_owned(), $by))
+    };
     ($this:ident.$method:ident($request:ident, $by:ident)) => {{
         let request = $request.to_owned();
         $this.call($by, move |server, now| forward!(server.$method(request) at now))
     }};
-    ($server:ident.acquire($it:ident) at $now:ident) => { $server.acquire($it, $now) };
     ($server:ident.release($it:ident) at $now:ident) => { $server.release(&$it, $now) };
     ($server:ident.if_held($it:ident) at $now:ident) => { $it.apply_to(&mut $server.table, $now) };
     ($server:ident.if_shared($it:ident) at $now:ident) => { $it.apply_to(&mut $server.table, $now) };

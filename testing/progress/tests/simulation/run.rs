@@ -27,6 +27,7 @@ use crate::{
     network::{Network, store_now},
     remote,
     scenario::{Arrivals, Disturbance, Lock, Names, Patience, Scenario, ms},
+    traffic::Traffic,
 };
 
 /// Ends a run whose clients send without end.
@@ -37,6 +38,7 @@ const BYSTANDER: &str = "bystander";
 /// What a run leaves for the checks.
 pub(crate) struct Outcomes {
     pub(crate) history: History,
+    pub(crate) traffic: Traffic,
     /// The number of requests in the last period.
     pub(crate) last_requests: u64,
     pub(crate) kept_bystander: bool,
@@ -84,6 +86,7 @@ impl Run {
             processes
                 .push(Process { registry: Registry::new(client.clone(), "", settings), client });
         }
+        network.state().recording_since = Some(network.clock.now());
         Self {
             scenario: scenario.clone(),
             groups: scenario.groups(),
@@ -121,6 +124,7 @@ impl Run {
         }
         let history = std::mem::take(&mut *self.history.borrow_mut());
         let start = store_now(self.network.clock.now().saturating_sub(self.now())).lease;
+        let traffic = std::mem::take(&mut self.network.state().traffic);
         let servers = &self.network.state().servers;
         let votes = |token| servers.iter().filter(|it| it.releases.contains_key(token)).count();
         let releases = (servers.iter().flat_map(|server| &server.releases))
@@ -128,7 +132,15 @@ impl Run {
             .map(|(_, (name, at))| (name.to_string(), at.saturating_since(start)))
             .collect();
         let longest_backlog = servers.iter().map(|it| it.longest_backlog).max().expect("a server");
-        Outcomes { history, last_requests, kept_bystander, stopped, releases, longest_backlog }
+        Outcomes {
+            history,
+            traffic,
+            last_requests,
+            kept_bystander,
+            stopped,
+            releases,
+            longest_backlog,
+        }
     }
 
     fn now(&self) -> Duration {
@@ -199,8 +211,7 @@ impl Run {
 
     async fn call(&self, task: Task, private: u32) {
         let request = Request::draw(&self.groups, &mut self.random.borrow_mut(), task, private);
-        let is_blockable = self.scenario.disturbance == Disturbance::BlockedRuntime;
-        let is_blockable = is_blockable && request.client == 0;
+        let is_blockable = self.scenario.blocks(request.client);
         let hold = self.around(self.groups[task.group].hold);
         let mut call = pin!(self.lock_and_hold(&self.groups[task.group], request, hold));
         let timeline = self.scenario.timeline();

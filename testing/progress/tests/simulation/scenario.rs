@@ -360,6 +360,11 @@ impl Scenario {
         self.request_time() > ms(if self.store == StoreKind::Quorum { 180 } else { 750 })
     }
 
+    /// Returns `true` if the disturbance blocks the runtime of this client.
+    pub(crate) fn blocks(&self, client: usize) -> bool {
+        self.disturbance == Disturbance::BlockedRuntime && client == 0
+    }
+
     pub(crate) fn has_queue(&self) -> bool {
         matches!(self.store, StoreKind::HandOffs | StoreKind::PolledQueue)
     }

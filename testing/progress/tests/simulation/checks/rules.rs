@@ -5,19 +5,20 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 use super::Judge;
 use crate::{
     history::Call,
-    scenario::{Disturbance, Lock, Names, Patience, StoreKind, ms},
+    scenario::{Lock, Names, Patience, StoreKind, ms},
+    traffic::Answer,
 };
 
 /// Tokio rounds each timer up to a millisecond, and a call can use a few in a row.
-const TICKS: Duration = ms(5);
+pub(super) const TICKS: Duration = ms(5);
 
 impl Judge<'_> {
-    fn wait_of(&self, call: &Call) -> Range<Duration> {
+    pub(super) fn wait_of(&self, call: &Call) -> Range<Duration> {
         call.started..call.result.as_ref().map_or(self.outcomes.stopped, |(at, _)| *at)
     }
 
     /// Returns the longest time that a request can take on a healthy store.
-    fn round_trip(&self) -> Duration {
+    pub(super) fn round_trip(&self) -> Duration {
         let scenario = self.scenario;
         scenario.request_time().mul_f64(1.0 + scenario.link.jitter) + self.outcomes.longest_backlog
     }
@@ -28,30 +29,14 @@ impl Judge<'_> {
         self.round_trip() * 4 + TICKS + ms(poll)
     }
 
-    pub(super) fn wait_limit(&self) -> Option<String> {
-        let (disturbance, timeline) = (self.scenario.disturbance, self.scenario.timeline());
-        self.calls.iter().find_map(|call| {
-            let (group, wait) = (&self.groups[call.request.group], self.wait_of(call));
-            let Patience::Wait(limit) = group.patience else { return None };
-            let is_disturbed = wait.end >= timeline.disturbed;
-            let round_trip = match disturbance {
-                Disturbance::BlockedRuntime if is_disturbed && wait.start <= timeline.healed => {
-                    return None;
-                }
-                Disturbance::LatencyStep(step) if is_disturbed => self.round_trip() + step * 4 / 3,
-                _ => self.round_trip(),
-            };
-            let longest = limit + ms(100).max(round_trip * 4) + TICKS;
-            let longest = match group.lock {
-                // These make two calls with the same limit.
-                Lock::Nested | Lock::Enqueued => longest * 2,
-                // The second part gets an attempt of its own.
-                Lock::AllOf => longest * 2 - limit,
-                _ => longest,
-            };
-            (wait.end.saturating_sub(wait.start) > longest)
-                .then(|| format!("{call:?} waited for over {longest:?}"))
-        })
+    /// Returns how many turns a waiter may take in `idle`. It queues again if its lock arrives too
+    /// late to use, as "Recovery time" in `docs/concepts/waiting.md` says.
+    fn turns(&self, call: &Call, idle: &Range<Duration>) -> u32 {
+        let came_too_late = self.outcomes.traffic.during(call).any(|it| {
+            let Answer::Granted { remaining } = it.answer else { return false };
+            idle.contains(&it.time.end) && it.time.start + remaining <= it.time.end
+        });
+        if came_too_late { 2 } else { 1 }
     }
 
     /// Checks that a name has no holder only while each of its waiters has one brief turn.
@@ -80,7 +65,7 @@ impl Judge<'_> {
                     wait.end.min(idle.end).checked_sub(wait.start.max(idle.start))
                 };
                 let waiters = || calls.iter().copied().filter(|call| idle_for(call).is_some());
-                let longest = waiters().map(|call| turn(&call)).sum();
+                let longest = waiters().map(|call| turn(&call) * self.turns(call, &idle)).sum();
                 let call = waiters()
                     .find(|it| it.request.names.len() == 1 && idle_for(it) > Some(longest))?;
                 Some(format!("{name} had no holder in {idle:?}, and {call:?} waited"))

@@ -1,0 +1,142 @@
+//! Checks that a call returns soon after its wait limit.
+//!
+//! Each exception is a row of "A call returns late" in `docs/operating/timeouts.md`. The other rows
+//! need a new connection or acknowledgements, which no seed has.
+
+use std::time::Duration;
+
+use super::{Judge, rules::TICKS};
+use crate::{
+    history::{Call, Outcome},
+    scenario::{Disturbance, Lock, StoreKind, ms},
+    traffic::Answer,
+};
+
+/// The configured request timeout.
+const REQUEST_TIMEOUT: Duration = ms(1_000);
+/// A client that misses a deadline by more than this concludes that its runtime was blocked.
+const SCHEDULING_DELAY: Duration = ms(200);
+
+impl Judge<'_> {
+    pub(super) fn wait_limit(&self) -> Option<String> {
+        self.calls.iter().find_map(|call| {
+            let limit = self.groups[call.request.group].patience.wait_limit()?;
+            let waited = self.wait_of(call).end.saturating_sub(call.started);
+            // Looking for an exception is costly.
+            if waited <= limit + self.usual_overrun(call) + TICKS {
+                return None;
+            }
+
+            let longest = self.longest_wait(call, limit);
+            (waited > longest).then(|| format!("{call:?} waited for over {longest:?}"))
+        })
+    }
+
+    fn longest_wait(&self, call: &Call, limit: Duration) -> Duration {
+        let overrun = self.overrun(call, limit) + TICKS;
+        let longest = match self.groups[call.request.group].lock {
+            // These make two calls with the same limit.
+            Lock::Nested | Lock::Enqueued => (limit + overrun) * 2,
+            // The second part gets an attempt of its own.
+            Lock::AllOf => limit + overrun * 2,
+            _ => limit + overrun,
+        };
+
+        if let Some(resumed_after) = self.resumed_after(call) {
+            // Only the first part's time passes while the task is blocked.
+            let second_part = longest - limit - overrun;
+            return longest.max(resumed_after + second_part) + self.request_timeout() + TICKS;
+        }
+        if self.seemed_blocked(call, overrun) { longest + self.request_timeout() } else { longest }
+    }
+
+    fn overrun(&self, call: &Call, limit: Duration) -> Duration {
+        if limit.is_zero() {
+            let timeouts = if self.was_sent_at_once(call) { 1 } else { 2 };
+            return self.request_timeout() * timeouts;
+        }
+
+        let usual = self.usual_overrun(call);
+        if self.follows_lost_replies(call) { usual.max(REQUEST_TIMEOUT) } else { usual }
+    }
+
+    /// Returns 100 ms or four round trips.
+    fn usual_overrun(&self, call: &Call) -> Duration {
+        let mut round_trip = self.round_trip() + self.outcomes.traffic.rounding;
+        if let Disturbance::LatencyStep(step) = self.scenario.disturbance
+            && self.wait_of(call).end >= self.scenario.timeline().disturbed
+        {
+            round_trip += step * 4 / 3;
+        }
+        ms(100).max(round_trip * 4)
+    }
+
+    /// Returns the most that slow replies can have made of the request timeout.
+    fn request_timeout(&self) -> Duration {
+        let rounds = if self.scenario.store == StoreKind::Quorum { 2 } else { 1 };
+        let slowest = self.outcomes.traffic.slowest_reply * rounds;
+        (slowest * 3).clamp(REQUEST_TIMEOUT, REQUEST_TIMEOUT * 5)
+    }
+
+    /// Returns how long after its start the call ran again, if its runtime was blocked.
+    fn resumed_after(&self, call: &Call) -> Option<Duration> {
+        let timeline = self.scenario.timeline();
+        let was_blocked = self.scenario.blocks(call.request.client)
+            && self.wait_of(call).end >= timeline.disturbed;
+        if was_blocked { timeline.healed.checked_sub(call.started) } else { None }
+    }
+
+    /// Returns `true` if the call certainly did not wait behind its client's other requests.
+    fn was_sent_at_once(&self, call: &Call) -> bool {
+        // A request does not show which of several calls for the same name has sent it.
+        let possible_senders = self.calls.iter().filter(|it| {
+            it.request.client == call.request.client
+                && self.wait_of(it).contains(&call.started)
+                && it.request.names.iter().any(|name| call.request.names.contains(name))
+        });
+        let sent = self.outcomes.traffic.during(call);
+        let sent = sent.filter(|it| it.connection.server == 0 && it.time.start == call.started);
+        sent.count() >= possible_senders.count()
+    }
+
+    /// Returns `true` if a long overrun shrank, and moved the call's deadline so far into the past
+    /// that the client took its runtime to be blocked.
+    fn seemed_blocked(&self, call: &Call, overrun: Duration) -> bool {
+        overrun > ms(100) + SCHEDULING_DELAY
+            && self.outcomes.traffic.during(call).any(|it| it.overdue > SCHEDULING_DELAY)
+    }
+
+    /// Returns `true` if lost replies have failed several of the client's acquires since it last
+    /// promptly got a free lock. A single stall or outage must not lengthen any wait.
+    fn follows_lost_replies(&self, call: &Call) -> bool {
+        if self.scenario.disturbance != Disturbance::LostReplies {
+            return false;
+        }
+
+        let client = call.request.client;
+        let own_calls = || self.calls.iter().filter(|it| it.request.client == client);
+        let prompt_grants = own_calls().filter_map(|it| self.got_free_lock_at(it));
+        let last_prompt = prompt_grants.filter(|at| *at < call.started).max().unwrap_or_default();
+        let since = last_prompt.max(self.scenario.timeline().disturbed)..self.wait_of(call).end;
+
+        let unanswered = self.outcomes.traffic.acquires.iter().filter(|it| {
+            let is_own = it.connection.client == client && it.connection.server == 0;
+            is_own && it.answer == Answer::Missing && since.contains(&it.time.end)
+        });
+        // A call can also stall behind unanswered requests, without sending one.
+        let failed = own_calls().filter(
+            |it| matches!(&it.result, Some((at, Outcome::Failed(_))) if since.contains(at)),
+        );
+        unanswered.count().max(failed.count()) >= 2
+    }
+
+    /// Returns when the call got its lock, if that was promptly and in a reply, not by a hand-off.
+    fn got_free_lock_at(&self, call: &Call) -> Option<Duration> {
+        let granted = call.granted_at()?;
+        let is_prompt = granted <= call.started + self.usual_overrun(call) / 4;
+        let mut acquires = self.outcomes.traffic.during(call);
+
+        let was_free = is_prompt && acquires.any(|it| matches!(it.answer, Answer::Granted { .. }));
+        was_free.then_some(granted)
+    }
+}

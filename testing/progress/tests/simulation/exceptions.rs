@@ -1,0 +1,100 @@
+//! Tests the checks: a documented exception needs its condition, and ends at its bound.
+//!
+//! Each test alters the record of a run that passes. If a change to the client makes a seed miss its
+//! exception, disable that exception to find another seed.
+
+use std::time::Duration;
+
+use crate::{
+    checks::{Check, judge},
+    history::{Call, Outcome},
+    run::{Outcomes, run},
+    scenario::{Disturbance, Lock, Patience, Scenario, ms},
+    traffic::Answer,
+};
+
+const LOST_REPLIES: u64 = 475;
+const SEEMS_BLOCKED: u64 = 3_413;
+const EXPIRED_CLAIM: u64 = 55_239_977;
+
+#[track_caller]
+fn assert_fails(scenario: &Scenario, check: Check, alter: impl FnOnce(&mut Outcomes)) {
+    let mut outcomes = run(scenario);
+    assert_eq!(judge(scenario, &outcomes), []);
+
+    alter(&mut outcomes);
+    let violations = judge(scenario, &outcomes);
+    assert!(violations.iter().any(|it| it.0 == check), "no {check:?} in {violations:?}");
+}
+
+fn slowest_call(outcomes: &mut Outcomes) -> &mut Call {
+    let waited = |call: &&mut Call| call.result.as_ref().map(|(at, _)| *at - call.started);
+    outcomes.history.calls.iter_mut().max_by_key(waited).expect("a call")
+}
+
+fn end_after(call: &mut Call, wait: Duration) {
+    call.result = Some((call.started + wait, Outcome::Busy));
+    call.ended = None;
+}
+
+#[test]
+fn lost_replies_excuse_one_request_timeout() {
+    assert_fails(&Scenario::of(LOST_REPLIES), Check::WaitLimit, |outcomes| {
+        end_after(slowest_call(outcomes), ms(1_010));
+    });
+}
+
+#[test]
+fn lost_replies_excuse_nothing_after_a_prompt_grant() {
+    assert_fails(&Scenario::of(LOST_REPLIES), Check::WaitLimit, |outcomes| {
+        end_after(outcomes.history.calls.last_mut().expect("a call"), ms(110));
+    });
+}
+
+#[test]
+fn slow_link_excuses_one_request_timeout_after_a_missed_deadline() {
+    let scenario = Scenario::of(SEEMS_BLOCKED);
+    assert_fails(&scenario, Check::WaitLimit, |outcomes| {
+        outcomes.traffic.acquires.retain(|it| it.overdue.is_zero());
+    });
+    // Four round trips take up to 6.25 s, and the request timeout is at most 5 s.
+    assert_fails(&scenario, Check::WaitLimit, |it| end_after(slowest_call(it), ms(11_300)));
+}
+
+#[test]
+fn blocked_runtime_excuses_only_its_own_client_until_soon_after_it_resumes() {
+    let disturbance = Disturbance::BlockedRuntime;
+    let scenario = Scenario { disturbance, ..Scenario::of(LOST_REPLIES) };
+    let disturbed = scenario.timeline().disturbed;
+
+    for (client, wait) in [(0, scenario.disturbed_for + ms(5_500)), (1, ms(500))] {
+        assert_fails(&scenario, Check::WaitLimit, |outcomes| {
+            let mut calls = outcomes.history.calls.iter_mut();
+            let last = calls.rfind(|it| it.request.client == client && it.started < disturbed);
+            end_after(last.expect("a call"), wait);
+        });
+    }
+}
+
+#[test]
+fn single_attempt_gets_one_request_timeout() {
+    let patience = Patience::OneAttempt;
+    let scenario = Scenario { lock: Lock::Mutex, patience, ..Scenario::of(LOST_REPLIES) };
+    assert_fails(&scenario, Check::WaitLimit, |it| end_after(&mut it.history.calls[0], ms(1_010)));
+}
+
+#[test]
+fn waiter_gets_a_second_turn_only_after_a_late_grant() {
+    assert_fails(&Scenario::of(EXPIRED_CLAIM), Check::Lockout, |outcomes| {
+        for acquire in &mut outcomes.traffic.acquires {
+            if let Answer::Granted { remaining } = &mut acquire.answer {
+                *remaining = ms(30_000);
+            }
+        }
+    });
+}
+
+#[test]
+fn lost_lease_fails_beside_an_exception() {
+    assert_fails(&Scenario::of(LOST_REPLIES), Check::Leases, |it| it.kept_bystander = false);
+}
