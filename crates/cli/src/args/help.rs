@@ -136,7 +136,7 @@ Environment passed to the command:
   FENCELOCK_NAME           Lock names, one per line (hex with --name-hex)
   FENCELOCK_FENCING_TOKEN  The grant's number. A resource that stores it must
                            require a higher number for the command's first
-                           operation, and at least an equal one afterwards.
+                           operation, and that same number afterwards.
                            Not set with --shared or --limit, or if the
                            dialect has no fencing tokens
   FENCELOCK_DEADLINE_MS    Unix time in milliseconds until which the lock is

@@ -15,7 +15,8 @@ use crate::settings::Layer;
 /// Prints the effective settings, checks the servers or the file, and acquires, renews and releases
 /// a scratch lock. No setting is changed. Exits with 1 if a check fails.
 ///
-/// The status `unknown` means that the server withheld the information. A missing store file is
+/// The status `unknown` means that a check could not be made, as when the server withholds the
+/// information or PostgreSQL's lock table does not exist yet (see `init`). A missing store file is
 /// created. No password is printed, so set `REPLICATION_PASSWORD` in your shell before you run the
 /// suggested fix for `masterauth`.
 #[derive(Debug, Args)]

@@ -128,7 +128,8 @@ pub(crate) struct StoreArgs {
     ///
     /// One of redis://HOST:PORT/DB, rediss://HOST:PORT/DB (TLS),
     /// redis+sentinel://HOST,HOST/SERVICE/DB, redis+cluster://HOST,HOST, redis+unix:///SOCKET,
-    /// postgres://USER@HOST:PORT/DATABASE (as for psql) or sqlite:/PATH. Repeat the flag for a
+    /// postgres://USER@HOST:PORT/DATABASE?schema=fencelock or sqlite:/PATH. On PostgreSQL, every
+    /// client needs the same schema, which is `public` if the URL names none. Repeat the flag for a
     /// quorum of independent Redis servers. Other local users can see a password passed here, so
     /// prefer FENCELOCK_STORE or --store-password-file.
     #[arg(long, value_name = "URL")]
@@ -165,7 +166,7 @@ pub(crate) struct StoreArgs {
     /// the native dialect it must match what `init` recorded. Single stores ignore it.
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true, hide_short_help = true)]
     pub(super) max_ttl: Option<String>,
-    /// Fail if the store is local to this machine
+    /// Refuse a SQLite or memory store
     #[arg(long)]
     pub(super) distributed: bool,
     /// Read only this configuration file
