@@ -218,8 +218,11 @@ fn content_of(path: &Path) -> io::Result<Option<Vec<u8>>> {
     if_found(fs::read(path))
 }
 
-/// An error from accessing a [`FencedFile`]. A write may or may not have happened; retry with the
-/// same token.
+/// An error from accessing a [`FencedFile`].
+///
+/// A write may or may not have happened, and you can retry it with the same token. A repeated
+/// [`FencedFile::raise_once`] is rejected if the failed call stored its token. In that case,
+/// acquire the lock again.
 #[derive(Debug)]
 pub struct FileError {
     path: PathBuf,
@@ -239,7 +242,7 @@ impl fmt::Display for FileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { path, doing, .. } = self;
         write!(f, "cannot access the fenced file {}: error while {doing}; ", path.display())?;
-        write!(f, "the content is intact, and it is safe to retry")
+        write!(f, "the content is intact; retry, and acquire the lock again if that is rejected")
     }
 }
 
