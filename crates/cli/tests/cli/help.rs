@@ -63,6 +63,18 @@ fn exit_code_tables_agree() {
 }
 
 #[test]
+fn reference_lists_every_command() {
+    let reference = include_str!("../../../../docs/reference/commands.md");
+    let (table, _) = reference.split_once("## run").unwrap();
+    let overview = Fixture::new().run(["--help"]).stdout;
+    let (_, commands) = overview.split_once("Commands:\n").unwrap();
+
+    for command in commands.lines().map_while(|line| line.split_whitespace().next()) {
+        assert!(table.contains(&format!("`{command}`")), "commands.md omits {command}");
+    }
+}
+
+#[test]
 fn each_variable_and_option_is_in_the_help() {
     let fixture = Fixture::new();
     let overview = fixture.run(["--help"]).stdout;
