@@ -61,17 +61,15 @@ struct Bank {
 impl Bank {
     fn new(fixture: &Fixture) -> Self {
         let server = Postgres::start();
-        server.sql(
-            "CREATE TABLE fences (name text PRIMARY KEY, token bigint NOT NULL);
-             CREATE TABLE account AS SELECT 100 AS balance",
-        );
+        server.sql(block(FENCING_PAGE, "sql", 0));
+        server.sql("CREATE TABLE account AS SELECT 100 AS balance");
 
-        let script = block(FENCING_PAGE, "sql", 0).replace(PLACEHOLDER, WITHDRAW);
+        let script = block(FENCING_PAGE, "sql", 1).replace(PLACEHOLDER, WITHDRAW);
         let insert = &script[script.find("INSERT").unwrap()..script.find("SELECT :ROW").unwrap()];
 
         let first = fixture.write("first.sql", &script);
         let later =
-            fixture.write("later.sql", &script.replace(insert, block(FENCING_PAGE, "sql", 1)));
+            fixture.write("later.sql", &script.replace(insert, block(FENCING_PAGE, "sql", 2)));
         Self { server, first, later }
     }
 

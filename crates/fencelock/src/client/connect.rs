@@ -19,9 +19,11 @@ use crate::{engine::Settings, types::Error};
 ///
 /// URL forms include `redis://host:port/db`, `rediss://host:port/db`,
 /// `redis+sentinel://host1,host2/service`, `redis+cluster://host1,host2/`,
-/// `redis+unix:///path/to/socket`, `postgres://user@host:port/database` (with the `postgres`
-/// feature), `sqlite:path` and `memory:`. The client connects on first use, or when you call
-/// [`Client::connect_now`].
+/// `redis+unix:///path/to/socket`, `postgres://user@host:port/database?schema=fencelock` (with the
+/// `postgres` feature), `sqlite:path` and `memory:`. On PostgreSQL, every client needs the same
+/// schema, which is `public` if the URL names none.
+///
+/// The client connects on first use, or when you call [`Client::connect_now`].
 ///
 /// # Examples
 ///
