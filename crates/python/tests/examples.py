@@ -54,7 +54,7 @@ class Account(models.Model):
 
 def save(example: str, server: Redis, folder: Path) -> str:
     path = folder / "example.py"
-    path.write_text(example.replace("redis://localhost/", server.url))
+    path.write_text(re.sub(r"redis://(localhost|locks\.example)/", server.url, example))
     return str(path)
 
 

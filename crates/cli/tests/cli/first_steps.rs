@@ -49,6 +49,12 @@ fn getting_started_commands_run() {
 }
 
 #[test]
+fn shell_guide_first_commands_run() {
+    let guide = include_str!("../../../../docs/guide/shell.md");
+    run_examples(guide.split_once("## Cron on several hosts").unwrap().0);
+}
+
+#[test]
 fn shell_guide_election_and_sharing_commands_run() {
     let guide = include_str!("../../../../docs/guide/shell.md");
     run_examples(guide.split_once("## Leader election").unwrap().1);

@@ -13,8 +13,14 @@ read -r count; echo paused >&2
 while [ -e "$GATE" ]; do sleep 0.02; done
 echo $((count + 1))"#;
 
+/// Returns the first block in `language` under the guide's heading "A fenced job".
+fn fenced_job(language: &str) -> &'static str {
+    let (_, section) = SHELL_GUIDE.split_once("## A fenced job").unwrap();
+    block(section, language, 0)
+}
+
 fn publish_script() -> &'static str {
-    block(SHELL_GUIDE, "sh", 0)
+    fenced_job("sh")
 }
 
 fn publisher(script: &str) -> Fixture {
@@ -57,7 +63,7 @@ fn documented_steps_publish_with_the_lock_on_redis() {
     let fixture = Fixture::new();
     fixture.write("publish.sh", publish_script());
 
-    let session = block(SHELL_GUIDE, "console", 0)
+    let session = fenced_job("console")
         .replace("redis://localhost/", &format!("'{}?{PATIENT}'", server.url()));
     for line in session.lines().filter_map(|line| line.strip_prefix("$ ")) {
         let mut shell = default_signals::command("sh");
