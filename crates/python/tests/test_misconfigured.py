@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from servers import Redis, redis_server
-from support import LIMIT
+from servers import Redis, free_port, redis_server
+from support import LIMIT, run
 
 
 def connect(url: str | list[str]) -> fencelock.Client:
@@ -37,6 +37,16 @@ def assert_misconfigured(url: str | list[str]) -> None:
 @pytest.mark.needs_postgres
 def test_missing_postgres_database(postgres_url: str) -> None:
     assert_misconfigured(f"{postgres_url}&dbname=missing")
+
+
+def test_untrusted_certificate(tmp_path: Path) -> None:
+    create = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=localhost -keyout key -out cert"
+    run(create.split(), cwd=tmp_path)
+
+    port = free_port()
+    files = [f'tls-{kind}-file "{tmp_path / kind}"' for kind in ("cert", "key")]
+    with redis_server(f"tls-port {port}", "tls-auth-clients no", *files):
+        assert_misconfigured(f"rediss://127.0.0.1:{port}")
 
 
 def test_missing_redis_database(server: Redis) -> None:

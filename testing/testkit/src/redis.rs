@@ -8,6 +8,7 @@ mod builder;
 mod cluster;
 mod replicated;
 
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
@@ -198,6 +199,26 @@ impl RedisServer {
     #[must_use]
     pub fn tls_url(&self) -> String {
         format!("rediss://localhost:{}/0", self.tls_port())
+    }
+
+    /// Takes every connection of a server with a low `maxclients`, until the result is dropped.
+    #[must_use]
+    pub fn use_up_connections(&self) -> impl Sized + use<> {
+        let mut first = self.connect();
+        let mut reports = |line: &str| {
+            let info: String = redis::cmd("INFO").query(&mut first).expect("INFO is allowed");
+            info.lines().any(|reported| reported == line)
+        };
+
+        // A closed connection that the server has yet to notice would free a place later.
+        eventually(START_WITHIN, "the server has one client", || reports("connected_clients:1"));
+
+        let mut others = Vec::new();
+        eventually(START_WITHIN, "the server is full", || {
+            others.push(TcpStream::connect(self.addr()).expect("the server listens"));
+            !reports("rejected_connections:0")
+        });
+        (first, others)
     }
 
     /// Returns the port of [`tls_url`](Self::tls_url), and panics as that does.

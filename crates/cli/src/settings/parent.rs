@@ -11,6 +11,7 @@ use fencelock::token::Token;
 use serde::{Deserialize, Serialize};
 
 use super::{Key, Layer, Origin, Settings, Sourced};
+use crate::base::redact::has_store_password;
 
 /// Outside the `FENCELOCK_` namespace, where version 0.1.0 warns about unknown variables.
 const VARIABLE: &str = "_FENCELOCK_PARENT";
@@ -90,7 +91,9 @@ impl Parent {
             settings.max_ttl = Some(Sourced { value, origin });
         }
 
-        if settings.has_password_source() || settings.has_url_password() {
+        // A URL's `sentinel_pass` does not take the place of the file.
+        let mut urls = settings.stores.iter().flat_map(|urls| &urls.value);
+        if settings.has_password_source() || urls.any(|url| has_store_password(url)) {
             return;
         }
 
@@ -101,7 +104,7 @@ impl Parent {
             let origin = Origin::Parent(Key::StorePasswordFile);
             settings.sources.push(format!("setting store-password-file = {path} (from {origin})"));
             settings.store_password_file = Some(Sourced { value: path.clone(), origin });
-        } else {
+        } else if !settings.has_url_password() {
             settings.password_withheld = self.has_password;
         }
     }

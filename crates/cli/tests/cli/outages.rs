@@ -1,5 +1,6 @@
 //! Waits ride out outages, and errors name their cause.
 
+use fencelock_testkit::port::ReservedPort;
 use fencelock_testkit::{Process, Proxy, RedisServer, Replicated, eventually};
 
 use crate::support::faults::{break_disk, redis, reloadable, start_loading};
@@ -383,4 +384,19 @@ fn only_a_queued_command_outlasts_a_missing_replica() {
     replica.resume();
     let ended = finish(&mut queued);
     assert_eq!(ended.code, 0, "{ended:?}");
+}
+
+#[test]
+fn seed_that_is_down_does_not_hide_a_full_one() {
+    let full =
+        RedisServer::builder().config("cluster-enabled", "yes").config("maxclients", "8").start();
+    let _others = full.use_up_connections();
+    let down = ReservedPort::random();
+    let seeds = format!("{},127.0.0.1:{}", full.addr(), down.port());
+    let fixture = Fixture::at(&format!("redis+cluster://{seeds}?{PATIENT}"));
+
+    // The seeds are asked in random order.
+    for _ in 0..10 {
+        fixture.run(["show", "job"]).assert_refused(69, &["connection limit"]);
+    }
 }

@@ -1,7 +1,5 @@
 //! Messages about Sentinels name the true cause.
 
-use std::net::TcpStream;
-
 use fencelock_testkit::{Authority, RedisServer, RedisServerBuilder, port::ReservedPort};
 
 use crate::support::{Finished, Fixture, PATIENT, finish, wait_for_stderr};
@@ -50,7 +48,7 @@ fn running_server_is_not_said_to_be_unreachable() {
 fn wait_outlasts_the_connection_limit_of_a_sentinel() {
     let primary = RedisServer::start();
     let sentinel = sentinel_of(&primary).config("maxclients", "8").start();
-    let others = [(); 16].map(|()| TcpStream::connect(sentinel.addr()).unwrap());
+    let others = sentinel.use_up_connections();
 
     let fixture = Fixture::at(&format!("redis+sentinel://{}/main", sentinel.addr()));
     let mut waiter = fixture.start(["run", "job", "--wait=1h", "--", "true"]);
@@ -76,5 +74,27 @@ fn password_file_replaces_only_the_password_of_the_primary() {
         let ended = fixture.run(["run", "job", "--store-password-file=password", "--", "true"]);
         assert_eq!(ended.code, 0, "{ended:?}");
         assert_eq!(ended.stderr.contains("replaces the password"), is_replaced, "{ended:?}");
+    }
+}
+
+#[test]
+fn password_file_reaches_a_nested_call_and_the_members_of_a_quorum() {
+    let primaries = [(); 2].map(|()| RedisServer::builder().password("secret").start());
+    let sentinels = primaries.each_ref().map(|it| sentinel_of(it).password("other").start());
+    let urls = sentinels.each_ref().map(|it| {
+        format!(
+            "redis+sentinel://{}/main?sentinel_timeout=30s&{PATIENT}&sentinel_pass=other",
+            it.addr()
+        )
+    });
+
+    for stores in [&urls[..1], &urls] {
+        let fixture = Fixture::new();
+        fixture.write("password", "secret");
+        fixture.write("fencelock.toml", &format!("dialect = 'plain'\nstore = {stores:?}"));
+
+        let inner = "fencelock run inner -- true";
+        let ended = fixture.run(["run", "outer", "--store-password-file=password", "-c", inner]);
+        assert_eq!(ended.code, 0, "{ended:?}");
     }
 }

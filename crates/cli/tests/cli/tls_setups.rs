@@ -10,8 +10,6 @@ use fencelock_testkit::{Authority, Certificate, Postgres, RedisServer};
 
 use crate::support::{Finished, Fixture, PATIENT, finish, wait_for_stderr};
 
-const MAX_CLIENTS: usize = 8;
-
 macro_rules! on_both_stores {
     ($($case:ident,)+) => {$(
         mod $case {
@@ -124,7 +122,7 @@ impl Setup {
         let server = RedisServer::builder()
             .tls(&authority.issue(), Some(&authority))
             .acl_user("app", "on >secret ~* &* +@all")
-            .config("maxclients", &MAX_CLIENTS.to_string())
+            .config("maxclients", "8")
             .start();
 
         let client = authority.issue_for("app");
@@ -179,8 +177,7 @@ impl Setup {
     fn while_full<T>(&self, work: impl FnOnce(&str) -> T) -> T {
         match &self.server {
             Server::Redis(server) => {
-                let _others =
-                    [(); MAX_CLIENTS * 2].map(|()| TcpStream::connect(server.addr()).unwrap());
+                let _others = server.use_up_connections();
                 work("(maxclients), or it may have rejected the client certificate")
             }
             Server::Postgres(server) => {

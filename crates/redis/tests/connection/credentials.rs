@@ -109,6 +109,16 @@ async fn rejection_that_is_wrapped_in_err_fetches_the_password_again() {
 }
 
 #[tokio::test]
+async fn demand_for_a_password_that_is_wrapped_in_err_is_a_denial() {
+    let demand = |_: &[Vec<u8>]| Reply::error("ERR NOAUTH Authentication required.");
+    let server = FakeServer::start_with_scripted_handshake(demand);
+    let store = store_at(&server.url(), Dialect::Native);
+
+    let error = store.connect(soon(&store)).await.expect_err("the URL has no password");
+    assert_eq!(error.kind(), StoreErrorKind::Denied, "{error}");
+}
+
+#[tokio::test]
 async fn provider_that_only_worked_elsewhere_is_denied() {
     let [right, wrong] = ["a", "b"].map(|word| RedisServer::builder().password(word).start());
     let provider = CredentialsProvider::new(|| async { Ok::<_, String>(Credentials::new("a")) });

@@ -11,7 +11,7 @@ use fencelock::config::{Credentials, CredentialsProvider};
 use super::Node;
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;
-use crate::base::redact::{shown_path, without_password};
+use crate::base::redact::{has_store_password, shown_path, without_password};
 use crate::child;
 use crate::settings::Origin;
 
@@ -105,7 +105,7 @@ pub(super) fn assign(nodes: &mut [Node], source: &Source, origin: &Origin) -> Re
             continue;
         }
         let first = line_for(index, &lines);
-        let keeps_own_password = is_shared && has_password(&node.url);
+        let keeps_own_password = is_shared && has_store_password(&node.url);
         if is_blank(&first) || keeps_own_password {
             continue;
         }

@@ -47,16 +47,20 @@ impl Shared {
     /// How long to wait for one node before trying another.
     const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
-    /// Fetches the first map. If no node supplies one, returns the last error, or a pending one
+    /// Fetches the first map. If no node supplies one, returns a seed's error, or a pending one
     /// while a seed's first DNS lookup is running.
     pub(super) async fn load(&self, clock: &Clock, by: Moment) -> Result<(), StoreError> {
         let mut last_error = None;
+        let mut busy_error = None;
         let seeds = self.nodes.candidates(None, rt::chance());
         for node in &seeds {
             match self.slots_of(node, clock, by).await {
                 Ok(map) => {
                     self.learn(map);
                     return Ok(());
+                }
+                Err(error) if error.is_transient() && error.is_reachable() => {
+                    busy_error = Some(error)
                 }
                 Err(error) => last_error = Some(error),
             }
@@ -68,7 +72,9 @@ impl Shared {
         if let Some(pending) = self.look_up(seeds) {
             return Err(pending);
         }
-        Err(last_error.unwrap_or_else(|| error::overdue(&self.at, false)))
+
+        // A seed that is down must not hide a full one, which is worth waiting for.
+        Err(busy_error.or(last_error).unwrap_or_else(|| error::overdue(&self.at, false)))
     }
 
     /// Looks up all primaries, and returns whether a first lookup is running.

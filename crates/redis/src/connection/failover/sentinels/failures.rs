@@ -48,7 +48,7 @@ fn message(failures: &[&Failure], service: &str, at: &str) -> String {
     if find(|failure| failure.kind == Denied && failure.is_answered).is_some() {
         return format!("{at}: the Sentinels deny access; check sentinel_user and sentinel_pass");
     }
-    if let Some(failure) = find(explains_itself) {
+    if let Some(failure) = find(is_lasting).or_else(|| find(|failure| failure.is_answered)) {
         return format!("{} (while asking a Sentinel)", failure.message);
     }
 
@@ -57,14 +57,15 @@ fn message(failures: &[&Failure], service: &str, at: &str) -> String {
     } else if find(lacks_service).is_some() {
         format!("{at}: no reachable Sentinel monitors the service {service:?}")
     } else {
-        format!("{at}: no Sentinel is reachable; check that they are running")
+        format!(
+            "{at}: no Sentinel is reachable; check that they are running, and whether they require TLS"
+        )
     }
 }
 
-/// Returns whether the failure's own message names its cause, such as an untrusted certificate.
-fn explains_itself(failure: &Failure) -> bool {
-    let is_lasting = matches!(failure.kind, Config | Denied);
-    is_busy(failure) || (is_lasting && !lacks_service(failure))
+/// Returns whether a setting other than the service is wrong, such as the trusted certificates.
+fn is_lasting(failure: &Failure) -> bool {
+    matches!(failure.kind, Config | Denied) && !lacks_service(failure)
 }
 
 /// Returns whether the Sentinel is running but cannot serve us now, as at its connection limit.
