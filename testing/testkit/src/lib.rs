@@ -3,7 +3,7 @@
 //!
 //! Helpers panic with a message instead of returning errors. The crate depends on no other
 //! workspace crate, so it cannot share their bugs. It requires Linux (`/proc`, `PDEATHSIG` and
-//! `LD_PRELOAD`).
+//! `LD_PRELOAD`), but must compile elsewhere, because Cargo builds it for the examples.
 #![deny(unsafe_code)]
 
 mod acceptor;

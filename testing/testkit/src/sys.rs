@@ -9,7 +9,9 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
+#[cfg(target_os = "linux")]
+use rustix::process::{Signal, set_parent_process_death_signal};
+use rustix::process::{getpid, getppid};
 
 /// The beginnings of the variables with which a developer configures the programs that tests run.
 const SETTINGS: &[&str] = &[
@@ -45,10 +47,11 @@ extern "C" fn remove_settings() {
     }
 }
 
-/// Lets the kernel kill the child when the *thread* that spawns it ends.
+/// Lets the kernel kill the child when the *thread* that spawns it ends. Only Linux can.
 pub(crate) fn die_with_spawning_thread(command: &mut Command) {
     let parent = getpid();
     let before_exec = move || {
+        #[cfg(target_os = "linux")]
         set_parent_process_death_signal(Some(Signal::KILL))?;
         // The parent may have died before the line above took effect.
         if getppid() == Some(parent) {

@@ -259,7 +259,11 @@ fn write_line(path: &Path, line: &str) {
 }
 
 fn boottime_ns() -> u64 {
+    #[cfg(target_os = "linux")]
     let now = clock_gettime(ClockId::Boottime);
+    #[cfg(not(target_os = "linux"))]
+    let now = clock_gettime(ClockId::Monotonic);
+
     let seconds = u64::try_from(now.tv_sec).expect("the time since the boot is not negative");
     let nanos = u64::try_from(now.tv_nsec).expect("the nanoseconds are not negative");
     seconds * 1_000_000_000 + nanos
