@@ -387,16 +387,20 @@ fn only_a_queued_command_outlasts_a_missing_replica() {
 }
 
 #[test]
-fn seed_that_is_down_does_not_hide_a_full_one() {
-    let full =
-        RedisServer::builder().config("cluster-enabled", "yes").config("maxclients", "8").start();
+fn full_seed_is_reported_before_one_that_is_down_but_after_a_denial() {
+    let node = || RedisServer::builder().config("cluster-enabled", "yes");
+    let full = node().config("maxclients", "8").start();
     let _others = full.use_up_connections();
+    let denying = node().password("secret").start();
     let down = ReservedPort::random();
-    let seeds = format!("{},127.0.0.1:{}", full.addr(), down.port());
-    let fixture = Fixture::at(&format!("redis+cluster://{seeds}?{PATIENT}"));
 
-    // The seeds are asked in random order.
-    for _ in 0..10 {
-        fixture.run(["show", "job"]).assert_refused(69, &["connection limit"]);
+    for (port, code, cause) in
+        [(down.port(), 69, "connection limit"), (denying.port(), 77, "password")]
+    {
+        let url = format!("redis+cluster://{},127.0.0.1:{port}?{PATIENT}", full.addr());
+        // The seeds are asked in random order.
+        for _ in 0..10 {
+            Fixture::at(&url).run(["show", "job"]).assert_refused(code, &[cause]);
+        }
     }
 }

@@ -73,8 +73,13 @@ impl Shared {
             return Err(pending);
         }
 
-        // A seed that is down must not hide a full one, which is worth waiting for.
-        Err(busy_error.or(last_error).unwrap_or_else(|| error::overdue(&self.at, false)))
+        // A seed that is down must not hide a full one, which is worth waiting for. A full one in turn
+        // must not hide a wrong password.
+        let error = match last_error {
+            Some(lasting) if !lasting.is_transient() => Some(lasting),
+            outage => busy_error.or(outage),
+        };
+        Err(error.unwrap_or_else(|| error::overdue(&self.at, false)))
     }
 
     /// Looks up all primaries, and returns whether a first lookup is running.
