@@ -4,6 +4,7 @@
 use std::{fs, process::Command};
 
 const LOGS: &[(&str, &str)] = &[
+    ("filters", "x test_b\n"),
     ("jobs", "1\n2\n3\n4\n5\n"),
     ("started", "a/it\nb/it\nfencelock-python/pytest\nc/it\n"),
     ("done", "a/it\nb/it\nfencelock-python/pytest\n"),
@@ -41,7 +42,8 @@ fn results_say_how_to_repeat_each_failure() {
     let results = report("results");
     for expected in [
         "failed: a/it x::y\nrepeat: testing/run -p a x::y\n",
-        "failed: b/it as a whole",
+        "failed: b/it ran for longer than TEST_TIMEOUT",
+        "repeat: testing/run -p b x test_b\n",
         "test_b[redis]\nrepeat: testing/run -p fencelock-python test_b\n",
         "\n15 passed, 3 failed, 4 skipped\n",
     ] {
