@@ -151,13 +151,16 @@ impl Timer {
 }
 
 /// Counts as one waiter until dropped.
+///
+/// It keeps the gauges that it incremented, because a recorder installed later has different ones.
+/// Every waiting task has one of these, so it must not allocate.
 pub(crate) struct Waiting {
-    decrements: Vec<Decrement>,
+    #[cfg(feature = "metrics")]
+    gauge_0_24: Option<metrics::Gauge>,
+    #[cfg(feature = "metrics-0_25")]
+    gauge_0_25: Option<metrics_0_25::Gauge>,
     process: Process,
 }
-
-/// Lowers a gauge that was incremented. A recorder installed later has a different one.
-type Decrement = Box<dyn Fn() + Send + Sync>;
 
 impl Waiting {
     pub(crate) fn begin(meter: Meter) -> Self {
@@ -166,13 +169,23 @@ impl Waiting {
             facade::counter!(CONTENDED, "class" => class, "store" => store).increment(1);
         });
 
-        let mut decrements: Vec<Decrement> = Vec::new();
-        in_each_version!({
-            let gauge = facade::gauge!(WAITERS, "class" => class, "store" => store);
-            gauge.increment(1.0);
-            decrements.push(Box::new(move || gauge.decrement(1.0)));
-        });
-        Self { decrements, process: Process::this() }
+        macro_rules! incremented_gauge {
+            ($facade:ident) => {
+                quietly(|| {
+                    let gauge = $facade::gauge!(WAITERS, "class" => class, "store" => store);
+                    gauge.increment(1.0);
+                    gauge
+                })
+            };
+        }
+
+        Self {
+            #[cfg(feature = "metrics")]
+            gauge_0_24: incremented_gauge!(metrics),
+            #[cfg(feature = "metrics-0_25")]
+            gauge_0_25: incremented_gauge!(metrics_0_25),
+            process: Process::this(),
+        }
     }
 }
 
@@ -182,8 +195,13 @@ impl Drop for Waiting {
             return;
         }
 
-        for decrement in &self.decrements {
-            quietly(decrement);
+        #[cfg(feature = "metrics")]
+        if let Some(gauge) = &self.gauge_0_24 {
+            quietly(|| gauge.decrement(1.0));
+        }
+        #[cfg(feature = "metrics-0_25")]
+        if let Some(gauge) = &self.gauge_0_25 {
+            quietly(|| gauge.decrement(1.0));
         }
     }
 }
@@ -237,8 +255,8 @@ const RENEW_FAILURES: &str = "fencelock_renew_failures_total";
 const CLOCK_STEPS: &str = "fencelock_clock_steps_total";
 
 /// A recorder is the user's code: its panic must not stop the renewal of leases, nor a release.
-fn quietly(record: impl FnOnce()) {
-    let _already_reported = panic::catch_unwind(AssertUnwindSafe(record));
+fn quietly<T>(record: impl FnOnce() -> T) -> Option<T> {
+    panic::catch_unwind(AssertUnwindSafe(record)).ok()
 }
 
 /// Derives the `store` label from the store's display name.
