@@ -60,7 +60,7 @@ impl Shared {
                     return Ok(());
                 }
                 Err(error) if error.is_transient() && error.is_reachable() => {
-                    busy_error = Some(error)
+                    busy_error = Some(error);
                 }
                 Err(error) => last_error = Some(error),
             }
