@@ -43,9 +43,8 @@ impl Judge<'_> {
         };
 
         if let Some(resumed_after) = self.resumed_after(call) {
-            // Only the first part's time passes while the task is blocked.
-            let second_part = longest - limit - overrun;
-            return longest.max(resumed_after + second_part) + self.request_timeout() + TICKS;
+            // A limit that passes while the task is blocked takes effect when it resumes.
+            return longest + resumed_after.saturating_sub(limit) + self.request_timeout();
         }
         if self.seemed_blocked(call, overrun) { longest + self.request_timeout() } else { longest }
     }
