@@ -236,7 +236,9 @@ fn compare(case: &Case) {
     }
     assert_eq!(observe(case, RUN), expected, "under run");
 
-    if let Some(warning) = case.leader_warning {
+    // The portable code cannot see a daemon whose parent has exited.
+    let sees_daemons = std::env::var_os("TEST_FENCELOCK_PORTABLE").is_none();
+    if sees_daemons && let Some(warning) = case.leader_warning {
         expected.insert("err".to_owned(), warning.to_owned());
     }
     assert_eq!(observe(case, ELECT), expected, "under elect");
