@@ -65,9 +65,14 @@ impl Judge<'_> {
                     wait.end.min(idle.end).checked_sub(wait.start.max(idle.start))
                 };
                 let waiters = || calls.iter().copied().filter(|call| idle_for(call).is_some());
+                let waiting_over = |longest| {
+                    waiters().find(|it| it.request.names.len() == 1 && idle_for(it) > Some(longest))
+                };
+
+                // Counting second turns is costly, so first try one turn each.
+                waiting_over(waiters().map(|call| turn(&call)).sum())?;
                 let longest = waiters().map(|call| turn(&call) * self.turns(call, &idle)).sum();
-                let call = waiters()
-                    .find(|it| it.request.names.len() == 1 && idle_for(it) > Some(longest))?;
+                let call = waiting_over(longest)?;
                 Some(format!("{name} had no holder in {idle:?}, and {call:?} waited"))
             })
         })

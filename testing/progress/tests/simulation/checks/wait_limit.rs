@@ -23,7 +23,9 @@ impl Judge<'_> {
             let limit = self.groups[call.request.group].patience.wait_limit()?;
             let waited = self.wait_of(call).end.saturating_sub(call.started);
             // Looking for an exception is costly.
-            if waited <= limit + self.usual_overrun(call) + TICKS {
+            let usual =
+                if limit.is_zero() { self.request_timeout() } else { self.usual_overrun(call) };
+            if waited <= limit + usual + TICKS {
                 return None;
             }
 
