@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use crate::{
+    call::{Access, Task},
     checks::{Check, judge},
     history::{Call, Outcome},
     run::{Outcomes, run},
@@ -15,7 +16,8 @@ use crate::{
 
 const LOST_REPLIES: u64 = 475;
 const SEEMS_BLOCKED: u64 = 3_413;
-const EXPIRED_CLAIM: u64 = 55_239_977;
+const EXPIRED_CLAIMS: [u64; 2] = [55_239_977, 200_787_407];
+const SEEMS_TO_REENTER: u64 = 200_781_295;
 
 #[track_caller]
 fn assert_fails(scenario: &Scenario, check: Check, alter: impl FnOnce(&mut Outcomes)) {
@@ -85,11 +87,22 @@ fn single_attempt_gets_one_request_timeout() {
 
 #[test]
 fn waiter_gets_a_second_turn_only_after_a_late_grant() {
-    assert_fails(&Scenario::of(EXPIRED_CLAIM), Check::Lockout, |outcomes| {
-        for acquire in &mut outcomes.traffic.acquires {
-            if let Answer::Granted { remaining } = &mut acquire.answer {
-                *remaining = ms(30_000);
+    for seed in EXPIRED_CLAIMS {
+        assert_fails(&Scenario::of(seed), Check::Lockout, |outcomes| {
+            for acquire in &mut outcomes.traffic.acquires {
+                if let Answer::Granted { remaining } = &mut acquire.answer {
+                    *remaining = ms(30_000);
+                }
             }
+        });
+    }
+}
+
+#[test]
+fn only_an_owner_that_has_just_held_the_lock_may_pass() {
+    assert_fails(&Scenario::of(SEEMS_TO_REENTER), Check::Lockout, |outcomes| {
+        for (number, call) in (0..).zip(&mut outcomes.history.calls) {
+            call.request.access = Access::Owner(Task { group: 0, number });
         }
     });
 }

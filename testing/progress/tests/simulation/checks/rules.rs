@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use super::Judge;
 use crate::{
+    call::Access,
     history::Call,
     scenario::{Lock, Names, Patience, StoreKind, ms},
     traffic::Answer,
@@ -11,6 +12,8 @@ use crate::{
 
 /// Tokio rounds each timer up to a millisecond, and a call can use a few in a row.
 pub(super) const TICKS: Duration = ms(5);
+/// How many of a client's calls wait at the store for a re-entrant mutex.
+const AT_THE_STORE: usize = 16;
 
 impl Judge<'_> {
     pub(super) fn wait_of(&self, call: &Call) -> Range<Duration> {
@@ -34,7 +37,9 @@ impl Judge<'_> {
     fn turns(&self, call: &Call, idle: &Range<Duration>) -> u32 {
         let came_too_late = self.outcomes.traffic.during(call).any(|it| {
             let Answer::Granted { remaining } = it.answer else { return false };
-            idle.contains(&it.time.end) && it.time.start + remaining <= it.time.end
+            // The claim must last until the reply to its first renewal.
+            let confirmed = it.time.end + self.round_trip();
+            idle.contains(&it.time.end) && it.time.start + remaining <= confirmed
         });
         if came_too_late { 2 } else { 1 }
     }
@@ -93,6 +98,28 @@ impl Judge<'_> {
         idle
     }
 
+    /// Returns `true` if the owner of `call` had just dropped its guard, while `passed` still waited
+    /// in memory. "Order" in `docs/concepts/waiting.md` states that exception.
+    fn seemed_to_reenter(&self, call: &Call, passed: &Call) -> bool {
+        let request = &call.request;
+        if !self.scenario.drops_guards || !matches!(request.access, Access::Owner(_)) {
+            return false;
+        }
+
+        let rivals = || self.calls.iter().filter(|it| it.request.names == request.names);
+        let just_before = call.started.saturating_sub(self.round_trip())..=call.started;
+        let is_releasing = rivals().any(|it| {
+            it.request.access == request.access
+                && it.ended.is_some_and(|(at, _)| just_before.contains(&at))
+        });
+        let ahead = rivals().filter(|it| {
+            it.request.client == passed.request.client
+                && it.started < passed.started
+                && self.wait_of(it).contains(&call.started)
+        });
+        is_releasing && ahead.count() >= AT_THE_STORE
+    }
+
     /// Checks that later calls of one group do not pass a call of the other.
     pub(super) fn lost_place(&self) -> Option<String> {
         let [first, second] = &self.groups[..] else { return None };
@@ -121,6 +148,7 @@ impl Judge<'_> {
                 other.started > wait.start + margin
                     && *at + margin < wait.end
                     && other.request.names == call.request.names
+                    && !self.seemed_to_reenter(other, call)
             });
             let (other, _) =
                 match passing.clone().find(|it| it.0.request.client == call.request.client) {
