@@ -3,7 +3,7 @@
 //! Each test alters the record of a run that passes. If a change to the client makes a seed miss its
 //! exception, disable that exception to find another seed.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     call::{Access, Task},
@@ -11,7 +11,7 @@ use crate::{
     history::{Call, Outcome},
     run::{Outcomes, run},
     scenario::{Disturbance, Lock, Patience, Scenario, ms},
-    traffic::Answer,
+    traffic::{Answer, SlowReply},
 };
 
 const LOST_REPLIES: u64 = 475;
@@ -64,6 +64,41 @@ fn slow_link_excuses_one_request_timeout_after_a_missed_deadline() {
 }
 
 #[test]
+fn missed_deadline_excuses_only_the_call_whose_first_request_missed_it() {
+    let scenario = Scenario::of(SEEMS_BLOCKED);
+    assert_fails(&scenario, Check::WaitLimit, |outcomes| {
+        for acquire in outcomes.traffic.acquires.iter_mut().filter(|it| !it.overdue.is_zero()) {
+            acquire.call = None;
+        }
+    });
+
+    // The first request now meets its deadline, and the later ones miss theirs.
+    assert_fails(&scenario, Check::WaitLimit, |outcomes| {
+        let mut has_sent = BTreeSet::new();
+        for acquire in &mut outcomes.traffic.acquires {
+            let is_first = has_sent.insert((acquire.call, acquire.connection));
+            acquire.overdue = if is_first { Duration::ZERO } else { ms(1_000) };
+        }
+    });
+}
+
+#[test]
+fn slow_reply_excuses_only_its_own_client_once_it_has_arrived() {
+    let patience = Patience::OneAttempt;
+    let scenario = Scenario { lock: Lock::Mutex, patience, ..Scenario::of(LOST_REPLIES) };
+
+    for (is_own, read) in [(false, Duration::ZERO), (true, scenario.timeline().end)] {
+        assert_fails(&scenario, Check::WaitLimit, |outcomes| {
+            let call = &mut outcomes.history.calls[0];
+            end_after(call, ms(1_010));
+
+            let client = if is_own { call.request.client } else { call.request.client + 1 };
+            outcomes.traffic.record_reply(client, SlowReply { read, took: ms(2_000) });
+        });
+    }
+}
+
+#[test]
 fn blocked_runtime_excuses_only_its_own_client_until_soon_after_it_resumes() {
     let disturbance = Disturbance::BlockedRuntime;
     let scenario = Scenario { disturbance, ..Scenario::of(LOST_REPLIES) };
@@ -76,6 +111,23 @@ fn blocked_runtime_excuses_only_its_own_client_until_soon_after_it_resumes() {
             end_after(last.expect("a call"), wait);
         });
     }
+}
+
+#[test]
+fn blocked_runtime_excuses_no_further_attempt_of_a_call_that_has_had_one() {
+    let disturbance = Disturbance::BlockedRuntime;
+    let scenario = Scenario { disturbance, ..Scenario::of(LOST_REPLIES) };
+    let timeline = scenario.timeline();
+
+    assert_fails(&scenario, Check::WaitLimit, |outcomes| {
+        // The first call finds its lock busy, and ends half a second after its runtime resumes.
+        let call = outcomes.history.calls.iter_mut().find(|it| it.request.client == 0);
+        let call = call.expect("a call");
+        end_after(call, timeline.healed + ms(500) - call.started);
+
+        let acquire = outcomes.traffic.acquires.iter_mut().find(|it| it.call == Some(call.number));
+        acquire.expect("a request").answer = Answer::NotGranted;
+    });
 }
 
 #[test]

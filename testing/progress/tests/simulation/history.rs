@@ -9,6 +9,8 @@ use crate::{
 
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
+    /// The index in [`History::calls`].
+    pub(crate) number: usize,
     pub(crate) request: Request,
     pub(crate) started: Duration,
     /// When and how the wait ended.
@@ -54,8 +56,9 @@ pub(crate) struct History {
 impl History {
     /// Records the start of a call and returns its index.
     pub(crate) fn start(&mut self, request: Request, now: Duration) -> usize {
-        self.calls.push(Call { request, started: now, result: None, ended: None });
-        self.calls.len() - 1
+        let number = self.calls.len();
+        self.calls.push(Call { number, request, started: now, result: None, ended: None });
+        number
     }
 
     pub(crate) fn grant(&mut self, call: usize, holds: Holds, now: Duration) {

@@ -22,7 +22,7 @@ use crate::{
     network::{Connection, Direction, Network, State, store_now},
     scenario::StoreKind,
     server::Server,
-    traffic::{Acquire, Answer},
+    traffic::{Acquire, Answer, CALL, SlowReply},
 };
 
 static IS_TRACED: LazyLock<bool> = LazyLock::new(|| std::env::var("FENCELOCK_TRACE").is_ok());
@@ -55,6 +55,7 @@ impl Remote {
 
     /// Sends an acquire, and records what became of it.
     async fn recorded_acquire(&self, request: AcquireRequest, by: Moment) -> StoreResult<Acquired> {
+        let call = CALL.try_get().ok();
         let names = request.names.clone();
         let sent = self.network.clock.now();
         let result = self.call(by, move |server, now| server.acquire(request, now)).await;
@@ -69,13 +70,25 @@ impl Remote {
         if let Some(start) = state.recording_since {
             let time = sent.saturating_since(start)..ended.saturating_since(start);
             let overdue = sent.saturating_since(by);
-            let acquire = Acquire { connection: self.connection, names, time, overdue, answer };
+            let connection = self.connection;
+            let acquire = Acquire { call, connection, names, time, overdue, answer };
             if *IS_TRACED && answer == Answer::Missing {
                 println!("{acquire:?}");
             }
             state.traffic.acquires.push(acquire);
         }
         result
+    }
+
+    /// Records that the client has now read the reply to a request that it sent at `sent`.
+    fn record_reply(&self, sent: Moment) {
+        let now = self.network.clock.now();
+        let mut state = self.network.state();
+
+        // A reply from before the history counts from its start.
+        let read = now.saturating_since(state.recording_since.unwrap_or(now));
+        let reply = SlowReply { read, took: now.saturating_since(sent) };
+        state.traffic.record_reply(self.connection.client, reply);
     }
 
     /// Sends a request, which the server executes even if the caller stops waiting.
@@ -121,9 +134,7 @@ impl Remote {
             })?;
             match self.network.clock.timeout_at(by, reply).await {
                 Some(Ok(Some(reply))) => {
-                    let took = self.network.clock.now().saturating_since(sent);
-                    let traffic = &mut self.network.state().traffic;
-                    traffic.slowest_reply = traffic.slowest_reply.max(took);
+                    self.record_reply(sent);
                     Ok(reply)
                 }
                 _ => {

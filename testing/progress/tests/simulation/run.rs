@@ -27,7 +27,7 @@ use crate::{
     network::{Network, store_now},
     remote,
     scenario::{Arrivals, Disturbance, Lock, Names, Patience, Scenario, ms},
-    traffic::Traffic,
+    traffic::{CALL, Traffic},
 };
 
 /// Ends a run whose clients send without end.
@@ -230,6 +230,7 @@ impl Run {
     async fn lock_and_hold(&self, scenario: &Scenario, request: Request, hold: Duration) {
         let call = self.history.borrow_mut().start(request.clone(), self.now());
         let acquire = call::acquire(&self.processes[request.client], scenario, &request);
+        let acquire = CALL.scope(call, acquire);
         let result = match scenario.patience {
             Patience::Timeout(limit) => timeout(limit, acquire).await.ok(),
             _ => Some(acquire.await),

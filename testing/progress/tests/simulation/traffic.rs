@@ -1,24 +1,38 @@
 //! Records what the clients saw of the store, from which the checks tell whether an exception applies.
 
-use std::{ops::Range, time::Duration};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use fencelock_core::Names;
 
 use crate::{history::Call, network::Connection};
 
+tokio::task_local! {
+    /// The number of the call that the current task is making.
+    pub(crate) static CALL: usize;
+}
+
 #[derive(Default)]
 pub(crate) struct Traffic {
     /// The acquires that were not cancelled, in the order of their ends.
     pub(crate) acquires: Vec<Acquire>,
-    /// The longest time from sending any request to reading its reply.
-    pub(crate) slowest_reply: Duration,
+    /// For each client, the replies that took longer than all before them.
+    pub(crate) slowest_replies: BTreeMap<usize, Vec<SlowReply>>,
     /// The most that Tokio's rounded timers added to the time of a message.
     pub(crate) rounding: Duration,
+}
+
+pub(crate) struct SlowReply {
+    /// When the client read the reply.
+    pub(crate) read: Duration,
+    /// The time since it sent the request.
+    pub(crate) took: Duration,
 }
 
 /// One acquire request to one server.
 #[derive(Debug)]
 pub(crate) struct Acquire {
+    /// The call that sent it, unless a background task did.
+    pub(crate) call: Option<usize>,
     pub(crate) connection: Connection,
     pub(crate) names: Names,
     pub(crate) time: Range<Duration>,
@@ -35,6 +49,24 @@ pub(crate) enum Answer {
 }
 
 impl Traffic {
+    pub(crate) fn record_reply(&mut self, client: usize, reply: SlowReply) {
+        let slowest = self.slowest_replies.entry(client).or_default();
+        if slowest.last().is_none_or(|it| it.took < reply.took) {
+            slowest.push(reply);
+        }
+    }
+
+    /// Returns the longest time that `client` had waited for a reply by `time`.
+    pub(crate) fn slowest_reply(&self, client: usize, time: Duration) -> Duration {
+        let mut replies = self.slowest_replies.get(&client).into_iter().flatten();
+        replies.rfind(|it| it.read <= time).map_or(Duration::ZERO, |it| it.took)
+    }
+
+    /// Iterates over the acquires that `call` itself made.
+    pub(crate) fn sent_by(&self, call: &Call) -> impl Iterator<Item = &Acquire> {
+        self.during(call).filter(|it| it.call == Some(call.number))
+    }
+
     /// Iterates over the acquires that the client of `call` made for its names while it waited.
     pub(crate) fn during(&self, call: &Call) -> impl Iterator<Item = &Acquire> {
         let end = call.result.as_ref().map_or(Duration::MAX, |(at, _)| *at);

@@ -24,7 +24,7 @@ impl Judge<'_> {
             let waited = self.wait_of(call).end.saturating_sub(call.started);
             // Looking for an exception is costly.
             let usual =
-                if limit.is_zero() { self.request_timeout() } else { self.usual_overrun(call) };
+                if limit.is_zero() { self.request_timeout(call) } else { self.usual_overrun(call) };
             if waited <= limit + usual + TICKS {
                 return None;
             }
@@ -46,15 +46,21 @@ impl Judge<'_> {
 
         if let Some(resumed_after) = self.resumed_after(call) {
             // A limit that passes while the task is blocked takes effect when it resumes.
-            return longest + resumed_after.saturating_sub(limit) + self.request_timeout();
+            let longest = longest + resumed_after.saturating_sub(limit);
+            let has_tried = self.tried_before_block(call);
+            return if has_tried { longest } else { longest + self.request_timeout(call) };
         }
-        if self.seemed_blocked(call, overrun) { longest + self.request_timeout() } else { longest }
+        if self.seemed_blocked(call, overrun) {
+            longest + self.request_timeout(call)
+        } else {
+            longest
+        }
     }
 
     fn overrun(&self, call: &Call, limit: Duration) -> Duration {
         if limit.is_zero() {
             let timeouts = if self.was_sent_at_once(call) { 1 } else { 2 };
-            return self.request_timeout() * timeouts;
+            return self.request_timeout(call) * timeouts;
         }
 
         let usual = self.usual_overrun(call);
@@ -72,11 +78,12 @@ impl Judge<'_> {
         ms(100).max(round_trip * 4)
     }
 
-    /// Returns the most that slow replies can have made of the request timeout.
-    fn request_timeout(&self) -> Duration {
+    /// Returns the most that its own client's slow replies can have made of a call's request timeout.
+    fn request_timeout(&self, call: &Call) -> Duration {
         let rounds = if self.scenario.store == StoreKind::Quorum { 2 } else { 1 };
-        let slowest = self.outcomes.traffic.slowest_reply * rounds;
-        (slowest * 3).clamp(REQUEST_TIMEOUT, REQUEST_TIMEOUT * 5)
+        let slowest =
+            self.outcomes.traffic.slowest_reply(call.request.client, self.wait_of(call).end);
+        (slowest * rounds * 3).clamp(REQUEST_TIMEOUT, REQUEST_TIMEOUT * 5)
     }
 
     /// Returns how long after its start the call ran again, if its runtime was blocked.
@@ -85,6 +92,20 @@ impl Judge<'_> {
         let was_blocked = self.scenario.blocks(call.request.client)
             && self.wait_of(call).end >= timeline.disturbed;
         if was_blocked { timeline.healed.checked_sub(call.started) } else { None }
+    }
+
+    /// Returns `true` if the call had certainly found its lock busy before its runtime was blocked.
+    fn tried_before_block(&self, call: &Call) -> bool {
+        // The second part of these has a first attempt of its own.
+        let lock = self.groups[call.request.group].lock;
+        if matches!(lock, Lock::Nested | Lock::Enqueued | Lock::AllOf) {
+            return false;
+        }
+
+        // An attempt on a quorum can outlast one server's reply.
+        let in_time = self.scenario.timeline().disturbed.saturating_sub(self.usual_overrun(call));
+        let mut own = self.outcomes.traffic.sent_by(call);
+        own.any(|it| it.answer == Answer::NotGranted && it.time.end < in_time)
     }
 
     /// Returns `true` if the call certainly did not wait behind its client's other requests.
@@ -101,10 +122,19 @@ impl Judge<'_> {
     }
 
     /// Returns `true` if a long overrun shrank, and moved the call's deadline so far into the past
-    /// that the client took its runtime to be blocked.
+    /// that the client took its runtime to be blocked. Only a first request earns another attempt.
     fn seemed_blocked(&self, call: &Call, overrun: Duration) -> bool {
-        overrun > ms(100) + SCHEDULING_DELAY
-            && self.outcomes.traffic.during(call).any(|it| it.overdue > SCHEDULING_DELAY)
+        if overrun <= ms(100) + SCHEDULING_DELAY {
+            return false;
+        }
+
+        // Each part of `Nested` and `AllOf` has its own name and first request.
+        call.request.names.iter().any(|name| {
+            let own = self.outcomes.traffic.sent_by(call);
+            let for_name = own.filter(|it| it.names.first().to_string() == *name);
+            let first = for_name.min_by_key(|it| it.time.start);
+            first.is_some_and(|it| it.overdue > SCHEDULING_DELAY)
+        })
     }
 
     /// Returns `true` if lost replies have failed several of the client's acquires since it last
