@@ -19,6 +19,8 @@ const SETTINGS: &[&str] = &[
     "CDPATH",
     "CLICOLOR",
     "COLUMNS",
+    "ENV",
+    "HIST",
     "LANG",
     "LC_",
     "NO_COLOR",
@@ -45,6 +47,22 @@ extern "C" fn remove_settings() {
             unsafe { env::remove_var(name) };
         }
     }
+}
+
+/// Hides the developer's `~/.pgpass` and `~/.postgresql`, which the PostgreSQL store reads as `psql`
+/// does, by giving the whole test program another `HOME`. Call it once, in the program's root module.
+#[macro_export]
+macro_rules! hide_home {
+    () => {
+        #[used]
+        #[cfg_attr(target_os = "linux", unsafe(link_section = ".init_array"))]
+        static BEFORE_MAIN: extern "C" fn() = replace_home;
+
+        extern "C" fn replace_home() {
+            // SAFETY: the program has only one thread before `main`.
+            unsafe { std::env::set_var("HOME", env!("CARGO_TARGET_TMPDIR")) };
+        }
+    };
 }
 
 /// Lets the kernel kill the child when the *thread* that spawns it ends. Only Linux can.

@@ -41,6 +41,9 @@ impl Terminal {
             .env("PS1", "")
             .env("DIR", directory.path())
             .env_remove("PROMPT_COMMAND")
+            // Otherwise Bash would truncate the developer's history, and read their key bindings.
+            .env("HISTFILE", directory.path().join(".history"))
+            .env("INPUTRC", "/dev/null")
             .stdin(line.try_clone().unwrap())
             .stdout(line.try_clone().unwrap())
             .stderr(line)

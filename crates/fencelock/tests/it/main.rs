@@ -40,3 +40,5 @@ mod tower;
 mod ttl;
 mod validity;
 mod waiting;
+
+fencelock_testkit::hide_home!();

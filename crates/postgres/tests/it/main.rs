@@ -23,12 +23,4 @@ mod table;
 mod tls;
 mod wakeups;
 
-/// Hides the developer's `~/.pgpass` and `~/.postgresql`, which the store reads as `psql` does.
-#[used]
-#[cfg_attr(target_os = "linux", unsafe(link_section = ".init_array"))]
-static BEFORE_MAIN: extern "C" fn() = replace_home;
-
-extern "C" fn replace_home() {
-    // SAFETY: the program has only one thread before `main`.
-    unsafe { std::env::set_var("HOME", env!("CARGO_TARGET_TMPDIR")) };
-}
+fencelock_testkit::hide_home!();
