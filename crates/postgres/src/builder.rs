@@ -20,16 +20,8 @@ use crate::{
 ///
 /// # TLS
 ///
-/// The store uses rustls, and differs from `psql` in these cases:
-///
-/// - With `sslmode=prefer`, a refused login is repeated without TLS only after SQLSTATE 28000, as
-///   when `pg_hba.conf` rejects it.
-/// - A file that you name must exist and be in PEM format. A key must be unencrypted, and its
-///   permissions are not checked.
-/// - The common name counts as the host name only in a certificate without alternative names, never
-///   as a wildcard, and not with `sslrootcert=system`.
-/// - A server key on the curve P-521 fails the handshake.
-/// - A server certificate of X.509 version 1 works only with TLS 1.3 and cannot be verified.
+/// The store uses rustls. The manual's page `docs/operating/postgres.md` lists the cases in which it
+/// differs from `psql`.
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until you call `build`"]
 pub struct Builder {

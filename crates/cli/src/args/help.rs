@@ -98,7 +98,7 @@ pub(crate) fn elect() -> String {
         "Examples:
   export FENCELOCK_STORE=redis://locks.example
   fencelock elect scheduler -- ./scheduler
-  fencelock elect api --ttl 5s --meta info=10.0.0.7:8080 -- ./api --port 8080
+  fencelock elect api --ttl 10s --meta info=10.0.0.7:8080 -- ./api --port 8080
   fencelock elect api --health-cmd 'curl -fsS localhost:8080/health' -- ./api
   fencelock show scheduler      # show the leader and its metadata
   fencelock revoke scheduler    # ask the leader to step down

@@ -144,7 +144,8 @@ fn why_not_a_store(text: &str, scheme: &str) -> String {
 
     // JDBC's URLs, and libpq's keywords.
     if ["jdbc:postgres", "host=", "dbname="].iter().any(|prefix| text.starts_with(prefix)) {
-        return "is not a store URL; write `postgres://USER@HOST:PORT/DATABASE`".to_owned();
+        return "is not a store URL; write `postgres://USER@HOST:PORT/DATABASE?schema=fencelock`"
+            .to_owned();
     }
 
     let is_url = scheme.bytes().all(|byte| byte.is_ascii_lowercase())
@@ -377,7 +378,8 @@ const SYNONYMS: &[(&str, &str)] =
     &[("file", "sqlite"), ("pg", "postgres"), ("pgsql", "postgres"), ("tls", "rediss")];
 const STORES: &str = "use `redis://HOST:PORT`, `rediss://HOST:PORT`, \
                       `redis+sentinel://HOST1,HOST2/SERVICE`, `redis+cluster://HOST1,HOST2`, \
-                      `redis+unix:///PATH`, `postgres://USER@HOST:PORT/DATABASE` or `sqlite:/PATH`";
+                      `redis+unix:///PATH`, `postgres://USER@HOST:PORT/DATABASE?schema=fencelock` \
+                      or `sqlite:/PATH`";
 
 #[cfg(test)]
 mod tests;

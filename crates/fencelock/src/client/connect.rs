@@ -270,7 +270,7 @@ impl ClientBuilder {
             Address::Redis(url) => self.redis(url, Password::OfUrl),
             Address::Postgres(_) => Err(Error::config(
                 "a postgres: store cannot be part of a quorum; for failover, list its hosts in one \
-                 URL, as in postgres://host1,host2/database",
+                 URL, as in postgres://host1,host2/database?schema=fencelock",
             )),
             _ => self.open(address),
         }

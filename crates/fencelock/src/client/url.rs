@@ -16,7 +16,7 @@ pub(crate) enum Address<'a> {
 
 const SCHEMES: &str = "redis://host:port/db, rediss://host:port/db, \
      redis+sentinel://host,host/service, redis+cluster://host,host/, redis+unix:///path, \
-     postgres://user@host:port/database, sqlite:path, memory:";
+     postgres://user@host:port/database?schema=fencelock, sqlite:path, memory:";
 
 impl<'a> Address<'a> {
     pub(crate) fn parse(url: &'a str) -> Result<Self, Error> {

@@ -41,7 +41,8 @@ fn other_postgres_forms_are_shown_the_url() {
     assert!(store("postgresql+psycopg://h/db").is_ok());
     for text in ["jdbc:postgresql://h/db", "host=h password=s3cret"] {
         let message = store(text).expect_err(text);
-        assert!(message.ends_with("write `postgres://USER@HOST:PORT/DATABASE`"), "{message}");
+        let advice = "write `postgres://USER@HOST:PORT/DATABASE?schema=fencelock`";
+        assert!(message.ends_with(advice), "{message}");
     }
 }
 

@@ -15,6 +15,7 @@ use crate::guard::{Guard, Held, Released};
 ///
 /// ```
 /// # async fn example() -> Result<(), fencelock::Error> {
+/// // "memory:" is private to this client. Give every machine one URL, such as "redis://host/".
 /// let locks = fencelock::connect("memory:").await?;
 /// let leadership = locks.election("scheduler").campaign("10.0.0.7:8080").await?;
 /// while leadership.is_leader() {

@@ -50,6 +50,7 @@ use crate::{
 /// use std::ops::ControlFlow;
 ///
 /// # async fn example() -> Result<(), fencelock::Error> {
+/// // "memory:" is private to this client. Give every machine one URL, such as "redis://host/".
 /// let locks = fencelock::connect("memory:").await?;
 /// let election = locks.election("scheduler");
 /// // Campaign repeatedly until the work returns `Break`.

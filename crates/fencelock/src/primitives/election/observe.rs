@@ -75,6 +75,7 @@ pub enum Observed {
 /// use fencelock::election::Observed;
 ///
 /// # async fn example() -> Result<(), fencelock::Error> {
+/// // "memory:" is private to this client. Give every machine one URL, such as "redis://host/".
 /// let locks = fencelock::connect("memory:").await?;
 /// let election = locks.election("scheduler");
 /// let leadership = election.campaign("10.0.0.7:8080").await?;
