@@ -259,9 +259,10 @@ impl Judge<'_> {
     fn order(&self) -> Option<String> {
         let is_ordered = matches!(self.scenario.lock, Lock::Mutex | Lock::StrictMutex);
         let is_judged = |call: &&Call| is_ordered && self.has_queue() && call.request.group == 0;
-        let mut last = BTreeMap::new();
+        // The earlier calls of each client for each name, in the order of their grants.
+        let mut queues = BTreeMap::<_, Vec<&Call>>::new();
         self.calm_calls().filter(is_judged).find_map(|call| {
-            let (at, number) = call.grant()?;
+            let at = call.granted_at()?;
             // A hand-off skips a waiter in its last round trip, whose last request may yet succeed.
             if let Patience::Wait(limit) = self.scenario.patience
                 && self.scenario.lock == Lock::StrictMutex
@@ -269,8 +270,13 @@ impl Judge<'_> {
             {
                 return None;
             }
-            let previous = last.insert((call.request.client, &call.request.names), number)?;
-            (previous > number).then(|| format!("{call:?} overtook an earlier call at {at:?}"))
+
+            let queue = queues.entry((call.request.client, &call.request.names)).or_default();
+            let place = queue.partition_point(|it| it.grant() < call.grant());
+            queue.insert(place, call);
+
+            let overtaken = queue[place + 1..].iter().find(|it| !self.rejoined_behind(it, call))?;
+            Some(format!("{call:?} overtook {overtaken:?}"))
         })
     }
 

@@ -3,7 +3,7 @@
 //! Each test alters the record of a run that passes. If a change to the client makes a seed miss its
 //! exception, disable that exception to find another seed.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use crate::{
     call::{Access, Task},
@@ -16,7 +16,9 @@ use crate::{
 
 const LOST_REPLIES: u64 = 475;
 const SEEMS_BLOCKED: u64 = 3_413;
+const SEEMS_BLOCKED_ON_A_QUORUM: u64 = 122_914_014;
 const EXPIRED_CLAIMS: [u64; 2] = [55_239_977, 200_787_407];
+const REJOINS_AT_THE_BACK: u64 = 122_918_284;
 const SEEMS_TO_REENTER: u64 = 200_781_295;
 
 #[track_caller]
@@ -39,6 +41,14 @@ fn end_after(call: &mut Call, wait: Duration) {
     call.ended = None;
 }
 
+fn lengthen_claims(outcomes: &mut Outcomes) {
+    for acquire in &mut outcomes.traffic.acquires {
+        if let Answer::Granted { remaining } = &mut acquire.answer {
+            *remaining = ms(30_000);
+        }
+    }
+}
+
 #[test]
 fn lost_replies_excuse_one_request_timeout() {
     assert_fails(&Scenario::of(LOST_REPLIES), Check::WaitLimit, |outcomes| {
@@ -56,30 +66,23 @@ fn lost_replies_excuse_nothing_after_a_prompt_grant() {
 #[test]
 fn slow_link_excuses_one_request_timeout_after_a_missed_deadline() {
     let scenario = Scenario::of(SEEMS_BLOCKED);
-    assert_fails(&scenario, Check::WaitLimit, |outcomes| {
-        outcomes.traffic.acquires.retain(|it| it.overdue.is_zero());
-    });
     // Four round trips take up to 6.25 s, and the request timeout is at most 5 s.
     assert_fails(&scenario, Check::WaitLimit, |it| end_after(slowest_call(it), ms(11_300)));
 }
 
 #[test]
 fn missed_deadline_excuses_only_the_call_whose_first_request_missed_it() {
-    let scenario = Scenario::of(SEEMS_BLOCKED);
-    assert_fails(&scenario, Check::WaitLimit, |outcomes| {
-        for acquire in outcomes.traffic.acquires.iter_mut().filter(|it| !it.overdue.is_zero()) {
-            acquire.call = None;
-        }
-    });
-
-    // The first request now meets its deadline, and the later ones miss theirs.
-    assert_fails(&scenario, Check::WaitLimit, |outcomes| {
-        let mut has_sent = BTreeSet::new();
-        for acquire in &mut outcomes.traffic.acquires {
-            let is_first = has_sent.insert((acquire.call, acquire.connection));
-            acquire.overdue = if is_first { Duration::ZERO } else { ms(1_000) };
-        }
-    });
+    for seed in [SEEMS_BLOCKED, SEEMS_BLOCKED_ON_A_QUORUM] {
+        assert_fails(&Scenario::of(seed), Check::WaitLimit, |outcomes| {
+            // The slowest call now meets its first deadline, and misses only a later one.
+            let call = slowest_call(outcomes).number;
+            let first = outcomes.traffic.first_requests.remove(&call).expect("a request");
+            for name in first.keys() {
+                outcomes.traffic.record_request(call, name, Duration::ZERO);
+                outcomes.traffic.record_request(call, name, ms(1_000));
+            }
+        });
+    }
 }
 
 #[test]
@@ -140,14 +143,21 @@ fn single_attempt_gets_one_request_timeout() {
 #[test]
 fn waiter_gets_a_second_turn_only_after_a_late_grant() {
     for seed in EXPIRED_CLAIMS {
-        assert_fails(&Scenario::of(seed), Check::Lockout, |outcomes| {
-            for acquire in &mut outcomes.traffic.acquires {
-                if let Answer::Granted { remaining } = &mut acquire.answer {
-                    *remaining = ms(30_000);
-                }
-            }
-        });
+        assert_fails(&Scenario::of(seed), Check::Lockout, lengthen_claims);
     }
+}
+
+#[test]
+fn waiter_loses_its_place_only_after_a_late_grant() {
+    assert_fails(&Scenario::of(REJOINS_AT_THE_BACK), Check::Starvation, lengthen_claims);
+}
+
+#[test]
+fn waiter_that_has_rejoined_keeps_its_new_place() {
+    assert_fails(&Scenario::of(REJOINS_AT_THE_BACK), Check::Starvation, |outcomes| {
+        // Call 43 rejoins at 131.8 s, and call 53 is served just before it.
+        outcomes.history.calls[53].started = ms(140_000);
+    });
 }
 
 #[test]

@@ -13,6 +13,7 @@
 mod backlog;
 mod call;
 mod checks;
+mod deadlines;
 mod exceptions;
 mod history;
 mod network;

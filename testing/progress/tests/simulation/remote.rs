@@ -19,6 +19,7 @@ use rand::RngExt as _;
 use tokio::sync::oneshot;
 
 use crate::{
+    deadlines::WatchedStore,
     network::{Connection, Direction, Network, State, store_now},
     scenario::StoreKind,
     server::Server,
@@ -40,12 +41,13 @@ pub(crate) fn client(network: &Arc<Network>, client: usize, kind: StoreKind) -> 
         let remote = Remote::new(network, Connection { client, server }, kind);
         Arc::new(remote) as Arc<dyn Store>
     };
-    Client::with_store(match kind {
+    let store = match kind {
         StoreKind::Quorum => {
             Arc::new(QuorumStore::builder((0..3).map(remote)).build().expect("a quorum"))
         }
         _ => remote(0),
-    })
+    };
+    Client::with_store(Arc::new(WatchedStore::new(store, network)))
 }
 
 impl Remote {
@@ -69,9 +71,7 @@ impl Remote {
         let mut state = self.network.state();
         if let Some(start) = state.recording_since {
             let time = sent.saturating_since(start)..ended.saturating_since(start);
-            let overdue = sent.saturating_since(by);
-            let connection = self.connection;
-            let acquire = Acquire { call, connection, names, time, overdue, answer };
+            let acquire = Acquire { call, connection: self.connection, names, time, answer };
             if *IS_TRACED && answer == Answer::Missing {
                 println!("{acquire:?}");
             }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use fencelock_core::Names;
+use fencelock_core::{LockName, Names};
 
 use crate::{history::Call, network::Connection};
 
@@ -15,6 +15,9 @@ tokio::task_local! {
 pub(crate) struct Traffic {
     /// The acquires that were not cancelled, in the order of their ends.
     pub(crate) acquires: Vec<Acquire>,
+    /// For each call and name, how long ago the deadline of the first request had passed when the
+    /// client tried to send it.
+    pub(crate) first_requests: BTreeMap<usize, BTreeMap<LockName, Duration>>,
     /// For each client, the replies that took longer than all before them.
     pub(crate) slowest_replies: BTreeMap<usize, Vec<SlowReply>>,
     /// The most that Tokio's rounded timers added to the time of a message.
@@ -36,8 +39,6 @@ pub(crate) struct Acquire {
     pub(crate) connection: Connection,
     pub(crate) names: Names,
     pub(crate) time: Range<Duration>,
-    /// How long ago its deadline had passed when the client tried to send it.
-    pub(crate) overdue: Duration,
     pub(crate) answer: Answer,
 }
 
@@ -49,6 +50,12 @@ pub(crate) enum Answer {
 }
 
 impl Traffic {
+    pub(crate) fn record_request(&mut self, call: usize, name: &LockName, overdue: Duration) {
+        // Each part of `Nested` and `AllOf` has its own name and first request.
+        let requests = self.first_requests.entry(call).or_default();
+        requests.entry(name.clone()).or_insert(overdue);
+    }
+
     pub(crate) fn record_reply(&mut self, client: usize, reply: SlowReply) {
         let slowest = self.slowest_replies.entry(client).or_default();
         if slowest.last().is_none_or(|it| it.took < reply.took) {

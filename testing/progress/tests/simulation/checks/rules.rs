@@ -7,7 +7,7 @@ use crate::{
     call::Access,
     history::Call,
     scenario::{Lock, Names, Patience, StoreKind, ms},
-    traffic::Answer,
+    traffic::{Acquire, Answer},
 };
 
 /// Tokio rounds each timer up to a millisecond, and a call can use a few in a row.
@@ -32,16 +32,30 @@ impl Judge<'_> {
         self.round_trip() * 4 + TICKS + ms(poll)
     }
 
-    /// Returns how many turns a waiter may take in `idle`. It queues again if its lock arrives too
-    /// late to use, as "Recovery time" in `docs/concepts/waiting.md` says.
+    /// Returns `true` if `acquire` was granted too late to use. Its waiter then queues again, as
+    /// "Recovery time" in `docs/concepts/waiting.md` says.
+    fn came_too_late(&self, acquire: &Acquire) -> bool {
+        let Answer::Granted { remaining } = acquire.answer else { return false };
+
+        // The claim must last until the reply to its first renewal.
+        let confirmed = acquire.time.end + self.round_trip();
+        acquire.time.start + remaining <= confirmed
+    }
+
+    /// Returns how many turns a waiter may take in `idle`.
     fn turns(&self, call: &Call, idle: &Range<Duration>) -> u32 {
-        let came_too_late = self.outcomes.traffic.during(call).any(|it| {
-            let Answer::Granted { remaining } = it.answer else { return false };
-            // The claim must last until the reply to its first renewal.
-            let confirmed = it.time.end + self.round_trip();
-            idle.contains(&it.time.end) && it.time.start + remaining <= confirmed
-        });
-        if came_too_late { 2 } else { 1 }
+        let mut acquires = self.outcomes.traffic.during(call);
+        let queued_again = acquires.any(|it| idle.contains(&it.time.end) && self.came_too_late(it));
+        if queued_again { 2 } else { 1 }
+    }
+
+    /// Returns `true` if the lock of `waiter` came too late, and `later` began before it had queued again.
+    pub(super) fn rejoined_behind(&self, waiter: &Call, later: &Call) -> bool {
+        let own = || self.outcomes.traffic.sent_by(waiter);
+        let Some(grant) = own().filter(|it| self.came_too_late(it)).last() else { return false };
+
+        let rejoined = own().find(|it| it.time.start >= grant.time.end);
+        rejoined.is_some_and(|it| later.started <= it.time.end)
     }
 
     /// Checks that a name has no holder only while each of its waiters has one brief turn.

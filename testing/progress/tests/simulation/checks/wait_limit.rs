@@ -128,13 +128,10 @@ impl Judge<'_> {
             return false;
         }
 
-        // Each part of `Nested` and `AllOf` has its own name and first request.
-        call.request.names.iter().any(|name| {
-            let own = self.outcomes.traffic.sent_by(call);
-            let for_name = own.filter(|it| it.names.first().to_string() == *name);
-            let first = for_name.min_by_key(|it| it.time.start);
-            first.is_some_and(|it| it.overdue > SCHEDULING_DELAY)
-        })
+        let Some(first) = self.outcomes.traffic.first_requests.get(&call.number) else {
+            return false;
+        };
+        first.values().any(|overdue| *overdue > SCHEDULING_DELAY)
     }
 
     /// Returns `true` if lost replies have failed several of the client's acquires since it last
