@@ -153,10 +153,15 @@ fn waiter_loses_its_place_only_after_a_late_grant() {
 }
 
 #[test]
-fn waiter_that_has_rejoined_keeps_its_new_place() {
-    assert_fails(&Scenario::of(REJOINS_AT_THE_BACK), Check::Starvation, |outcomes| {
-        // Call 43 rejoins at 131.8 s, and call 53 is served just before it.
-        outcomes.history.calls[53].started = ms(140_000);
+fn waiter_keeps_its_place_before_a_late_grant_and_after_it_has_rejoined() {
+    // Call 43 gets a late grant at 127.9 s and rejoins at 131.8 s. Call 53 then passes it.
+    let scenario = Scenario::of(REJOINS_AT_THE_BACK);
+    assert_fails(&scenario, Check::Starvation, |it| it.history.calls[53].started = ms(140_000));
+
+    assert_fails(&scenario, Check::Starvation, |outcomes| {
+        let call = &mut outcomes.history.calls[53];
+        call.started = ms(110_000);
+        call.result.as_mut().expect("a grant").0 = ms(127_000);
     });
 }
 

@@ -49,13 +49,17 @@ impl Judge<'_> {
         if queued_again { 2 } else { 1 }
     }
 
-    /// Returns `true` if the lock of `waiter` came too late, and `later` began before it had queued again.
+    /// Returns `true` if `waiter` was offered the lock before `later`, but too late to use it, and
+    /// had not queued again when `later` began.
     pub(super) fn rejoined_behind(&self, waiter: &Call, later: &Call) -> bool {
         let own = || self.outcomes.traffic.sent_by(waiter);
-        let Some(grant) = own().filter(|it| self.came_too_late(it)).last() else { return false };
+        let mut late_grants = own().filter(|it| self.came_too_late(it));
 
-        let rejoined = own().find(|it| it.time.start >= grant.time.end);
-        rejoined.is_some_and(|it| later.started <= it.time.end)
+        late_grants.any(|grant| {
+            let came_first = Some(grant.time.start) <= later.granted_at();
+            let rejoined = own().find(|it| it.time.start >= grant.time.end);
+            came_first && rejoined.is_some_and(|it| later.started <= it.time.end)
+        })
     }
 
     /// Checks that a name has no holder only while each of its waiters has one brief turn.

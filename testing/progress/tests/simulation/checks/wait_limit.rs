@@ -110,7 +110,7 @@ impl Judge<'_> {
 
     /// Returns `true` if the call certainly did not wait behind its client's other requests.
     fn was_sent_at_once(&self, call: &Call) -> bool {
-        // A request does not show which of several calls for the same name has sent it.
+        // Another call for the same name may be sent in its place.
         let possible_senders = self.calls.iter().filter(|it| {
             it.request.client == call.request.client
                 && self.wait_of(it).contains(&call.started)
