@@ -17,6 +17,7 @@ use crate::{
 const LOST_REPLIES: u64 = 475;
 const SEEMS_BLOCKED: u64 = 3_413;
 const SEEMS_BLOCKED_ON_A_QUORUM: u64 = 122_914_014;
+const REPEATS_A_RELEASE: u64 = 282_440_947;
 const EXPIRED_CLAIMS: [u64; 2] = [55_239_977, 200_787_407];
 const REJOINS_AT_THE_BACK: u64 = 122_918_284;
 const SEEMS_TO_REENTER: u64 = 200_781_295;
@@ -172,6 +173,12 @@ fn only_an_owner_that_has_just_held_the_lock_may_pass() {
             call.request.access = Access::Owner(Task { group: 0, number });
         }
     });
+}
+
+#[test]
+fn client_of_a_distant_quorum_is_silent_after_one_maximum_ttl() {
+    let scenario = Scenario::of(REPEATS_A_RELEASE);
+    assert_eq!(judge(&scenario, &run(&scenario)), []);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use fencelock::{
     LockName,
     registry::{Registry, RegistrySettings},
 };
+use fencelock_quorum::QuorumStoreBuilder;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::{
     task::{LocalSet, spawn_local},
@@ -26,7 +27,7 @@ use crate::{
     history::{History, Outcome},
     network::{Network, store_now},
     remote,
-    scenario::{Arrivals, Disturbance, Lock, Names, Patience, Scenario, ms},
+    scenario::{Arrivals, Disturbance, Lock, Names, Patience, Scenario, StoreKind, ms},
     traffic::{CALL, Traffic},
 };
 
@@ -335,7 +336,7 @@ impl Run {
         sleep(ms(1_000) + scenario.request_time() * 4).await;
         self.expect_free(&BTreeSet::new());
         let before = self.requests();
-        sleep(scenario.ttl + ms(10_000)).await;
+        sleep(self.clean_up_time()).await;
         let (quiet, calls) = (self.requests(), self.history.borrow().calls.len() as u64);
         sleep(scenario.ttl).await;
         let (clean_up, idle) = (quiet - before, self.requests() - quiet);
@@ -343,6 +344,16 @@ impl Run {
             let what = format!("after {calls} calls, {clean_up} requests and then {idle} more");
             self.violate(Check::Cost, what);
         }
+    }
+
+    /// Returns how long a client may keep sending releases after its last call.
+    fn clean_up_time(&self) -> Duration {
+        let usual = self.scenario.ttl + ms(10_000);
+
+        // "Calls time out on a slow store" in `docs/operating/timeouts.md` states this exception.
+        let misses_replies =
+            self.scenario.store == StoreKind::Quorum && self.scenario.is_beyond_first_timeout();
+        if misses_replies { usual.max(QuorumStoreBuilder::MAX_TTL + ms(10_000)) } else { usual }
     }
 
     fn expect_free(&self, reported: &BTreeSet<LockName>) {
