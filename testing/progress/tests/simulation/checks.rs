@@ -187,6 +187,9 @@ impl Judge<'_> {
                 changes.entry(if is_own { &call.request.names[0] } else { "all" }).or_default();
             changes.push((call.started, 1, 0));
             changes.extend(call.result.as_ref().map(|(at, _)| (*at, -1, 0)));
+            if let Some(sleep) = self.sleep_after_slow_spell(call) {
+                changes.extend([(sleep.start, -1, 0), (sleep.end, 1, 0)]);
+            }
             changes.extend(call.granted_at().map(|at| (at, 0, 1)));
             changes.extend(call.ended.map(|(at, _)| (at, 0, -1)));
         }

@@ -18,6 +18,7 @@ const LOST_REPLIES: u64 = 475;
 const SEEMS_BLOCKED: u64 = 3_413;
 const SEEMS_BLOCKED_ON_A_QUORUM: u64 = 122_914_014;
 const REPEATS_A_RELEASE: u64 = 282_440_947;
+const SLEEPS_AFTER_A_SLOW_SPELL: u64 = 282_442_325;
 const EXPIRED_CLAIMS: [u64; 2] = [55_239_977, 200_787_407];
 const REJOINS_AT_THE_BACK: u64 = 122_918_284;
 const SEEMS_TO_REENTER: u64 = 200_781_295;
@@ -179,6 +180,20 @@ fn only_an_owner_that_has_just_held_the_lock_may_pass() {
 fn client_of_a_distant_quorum_is_silent_after_one_maximum_ttl() {
     let scenario = Scenario::of(REPEATS_A_RELEASE);
     assert_eq!(judge(&scenario, &run(&scenario)), []);
+}
+
+#[test]
+fn slow_spell_excuses_a_waiter_that_queued_in_it_for_one_ttl() {
+    // Call 24 queues at 14.6 s, and wakes at 44.1 s.
+    let scenario = Scenario::of(SLEEPS_AFTER_A_SLOW_SPELL);
+    assert_fails(&scenario, Check::Livelock, |outcomes| {
+        outcomes.traffic.acquires.retain(|it| it.call != Some(24));
+    });
+
+    // Its first request now counts as its last, so its excuse ends about 7 s earlier.
+    assert_fails(&scenario, Check::Livelock, |outcomes| {
+        outcomes.traffic.acquires.retain(|it| it.call != Some(24) || it.time.end < ms(8_000));
+    });
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::Judge;
 use crate::{
     call::Access,
     history::Call,
-    scenario::{Lock, Names, Patience, StoreKind, ms},
+    scenario::{Disturbance, Lock, Names, Patience, StoreKind, ms},
     traffic::{Acquire, Answer},
 };
 
@@ -60,6 +60,32 @@ impl Judge<'_> {
             let rejoined = own().find(|it| it.time.start >= grant.time.end);
             came_first && rejoined.is_some_and(|it| later.started <= it.time.end)
         })
+    }
+
+    /// Returns the time for which a waiter may miss wakeups, because its quorum became slow before
+    /// it queued. "Recovery time" in `docs/concepts/waiting.md` states that exception.
+    pub(super) fn sleep_after_slow_spell(&self, call: &Call) -> Option<Range<Duration>> {
+        let is_slowed = matches!(self.scenario.disturbance, Disturbance::LatencyStep(_));
+        let timeline = self.scenario.timeline();
+        let wait = self.wait_of(call);
+        if self.scenario.store != StoreKind::Quorum
+            || !is_slowed
+            || !wait.contains(&timeline.healed)
+        {
+            return None;
+        }
+
+        let own = || self.outcomes.traffic.sent_by(call);
+        let queued = own().filter(|it| it.time.start < timeline.healed).last()?;
+        if queued.answer != Answer::NotGranted || queued.time.end < timeline.disturbed {
+            return None;
+        }
+
+        // The waiter wakes when the lease that it saw would have expired, at the latest.
+        let latest = wait.end.min(queued.time.end + self.scenario.ttl);
+        let next_request = own().map(|it| it.time.start).find(|at| *at >= timeline.healed);
+        let woke = next_request.map_or(latest, |at| at.min(latest));
+        Some(timeline.healed..woke.max(timeline.healed))
     }
 
     /// Checks that a name has no holder only while each of its waiters has one brief turn.
