@@ -141,11 +141,16 @@ async fn gives_up_once_frozen(client: Client, freeze: impl FnOnce()) {
 #[tokio::test]
 async fn blocked_caller_does_not_wait_for_a_long_request_timeout() {
     for store in [TestStore::redis("native"), TestStore::quorum().await] {
-        let freeze = || {
-            store.redis_servers().iter().for_each(RedisServer::freeze);
-            tokio::spawn(async { std::thread::sleep(millis(500)) });
-        };
-        gives_up_once_frozen(store.client_with_timeout(LONG_TIMEOUT), freeze).await;
+        let client = store.client_with_timeout(LONG_TIMEOUT);
+        measure(&client).await;
+        store.redis_servers().iter().for_each(RedisServer::freeze);
+
+        // This blocks as soon as every call has begun. A spawned task could run later, when the
+        // registry's second caller has spent its wait and may take a whole request timeout.
+        let block = async { std::thread::sleep(millis(500)) };
+        let (overrun, ()) = tokio::join!(biased; longest_overrun(&client, millis(20)), block);
+
+        assert!(overrun < LONG_TIMEOUT / 4, "{overrun:?} on {client:?}");
     }
 }
 
