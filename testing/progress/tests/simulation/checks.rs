@@ -1,10 +1,12 @@
 //! Judges the history of a run. Most checks skip the time of the disturbance.
 
+mod clean_up;
 mod rules;
 mod wait_limit;
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
+pub(crate) use self::clean_up::longest_clean_up;
 use crate::{
     call::Access,
     history::{Call, Outcome},
@@ -74,7 +76,7 @@ pub(crate) fn judge(scenario: &Scenario, outcomes: &Outcomes) -> Vec<Violation> 
         (Check::WaitLimit, judge.wait_limit()),
         (Check::Leases, judge.leases()),
         (Check::Answers, judge.answers()),
-        (Check::Cost, judge.cost()),
+        (Check::Cost, judge.cost().or_else(|| judge.clean_up())),
     ];
     let found = found.into_iter().filter_map(|(check, what)| Some((check, what?)));
     outcomes.history.violations.iter().cloned().chain(found).collect()

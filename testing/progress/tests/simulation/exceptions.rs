@@ -9,7 +9,7 @@ use crate::{
     call::{Access, Task},
     checks::{Check, judge},
     history::{Call, Outcome},
-    run::{Outcomes, run},
+    run::{CleanUp, Outcomes, run},
     scenario::{Disturbance, Lock, Patience, Scenario, ms},
     traffic::{Answer, SlowReply},
 };
@@ -36,6 +36,10 @@ fn assert_fails(scenario: &Scenario, check: Check, alter: impl FnOnce(&mut Outco
 fn slowest_call(outcomes: &mut Outcomes) -> &mut Call {
     let waited = |call: &&mut Call| call.result.as_ref().map(|(at, _)| *at - call.started);
     outcomes.history.calls.iter_mut().max_by_key(waited).expect("a call")
+}
+
+fn clean_up(outcomes: &mut Outcomes) -> &mut CleanUp {
+    outcomes.clean_up.as_mut().expect("a run whose calls finished")
 }
 
 fn end_after(call: &mut Call, wait: Duration) {
@@ -177,9 +181,26 @@ fn only_an_owner_that_has_just_held_the_lock_may_pass() {
 }
 
 #[test]
-fn client_of_a_distant_quorum_is_silent_after_one_maximum_ttl() {
+fn client_of_a_distant_quorum_repeats_a_release_for_one_maximum_ttl() {
     let scenario = Scenario::of(REPEATS_A_RELEASE);
-    assert_eq!(judge(&scenario, &run(&scenario)), []);
+    assert_fails(&scenario, Check::Cost, |it| clean_up(it).lasted = ms(70_001));
+    assert_fails(&scenario, Check::Cost, |it| clean_up(it).requests = 1_000);
+}
+
+#[test]
+fn only_a_client_whose_first_acquire_timed_out_may_repeat_a_release() {
+    assert_fails(&Scenario::of(REPEATS_A_RELEASE), Check::Cost, |outcomes| {
+        outcomes.traffic.acquires.retain(|it| it.answer != Answer::Missing);
+    });
+}
+
+#[test]
+fn slow_spell_excuses_no_waiter_whose_entry_has_not_expired() {
+    assert_fails(&Scenario::of(SLEEPS_AFTER_A_SLOW_SPELL), Check::Livelock, |outcomes| {
+        for acquire in &mut outcomes.traffic.acquires {
+            acquire.entry_lifetime = Some(ms(60_000));
+        }
+    });
 }
 
 #[test]

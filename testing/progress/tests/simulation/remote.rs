@@ -59,6 +59,7 @@ impl Remote {
     async fn recorded_acquire(&self, request: AcquireRequest, by: Moment) -> StoreResult<Acquired> {
         let call = CALL.try_get().ok();
         let names = request.names.clone();
+        let entry_lifetime = request.place.map(|place| place.live);
         let sent = self.network.clock.now();
         let result = self.call(by, move |server, now| server.acquire(request, now)).await;
         let ended = self.network.clock.now();
@@ -71,7 +72,8 @@ impl Remote {
         let mut state = self.network.state();
         if let Some(start) = state.recording_since {
             let time = sent.saturating_since(start)..ended.saturating_since(start);
-            let acquire = Acquire { call, connection: self.connection, names, time, answer };
+            let connection = self.connection;
+            let acquire = Acquire { call, connection, names, entry_lifetime, time, answer };
             if *IS_TRACED && answer == Answer::Missing {
                 println!("{acquire:?}");
             }
@@ -129,6 +131,7 @@ impl Remote {
                     return Err(StoreError::unavailable("the request was not sent"));
                 }
                 state.requests += u64::from(connection.server == 0);
+                state.last_request = now;
                 state.transmit((connection, Direction::ToServer), now, arrive);
                 Ok(())
             })?;

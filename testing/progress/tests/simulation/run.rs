@@ -14,7 +14,6 @@ use fencelock::{
     LockName,
     registry::{Registry, RegistrySettings},
 };
-use fencelock_quorum::QuorumStoreBuilder;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::{
     task::{LocalSet, spawn_local},
@@ -23,11 +22,11 @@ use tokio::{
 
 use crate::{
     call::{self, Access, Process, Request, Task},
-    checks::Check,
+    checks::{Check, longest_clean_up},
     history::{History, Outcome},
     network::{Network, store_now},
     remote,
-    scenario::{Arrivals, Disturbance, Lock, Names, Patience, Scenario, StoreKind, ms},
+    scenario::{Arrivals, Disturbance, Lock, Names, Patience, Scenario, ms},
     traffic::{CALL, Traffic},
 };
 
@@ -49,6 +48,16 @@ pub(crate) struct Outcomes {
     pub(crate) releases: Vec<(String, Duration)>,
     /// The longest time that a request waited at a server for others, apart from a stall.
     pub(crate) longest_backlog: Duration,
+    /// This is absent if the clients were closed, or if their calls did not finish.
+    pub(crate) clean_up: Option<CleanUp>,
+}
+
+/// What the clients still sent once their calls had finished and their locks had to be free.
+#[derive(Debug)]
+pub(crate) struct CleanUp {
+    pub(crate) requests: u64,
+    /// The time until the last of those requests.
+    pub(crate) lasted: Duration,
 }
 
 struct Run {
@@ -116,12 +125,13 @@ impl Run {
         self.is_stopping.set(true);
         drop(bystander);
         let stopped = self.now();
+        let mut clean_up = None;
         if self.requests() > MAX_REQUESTS {
             self.violate(Check::Cost, format!("{MAX_REQUESTS} requests by {stopped:?}"));
         } else if scenario.closes {
             self.close().await;
         } else {
-            self.finish().await;
+            clean_up = self.finish().await;
         }
         let history = std::mem::take(&mut *self.history.borrow_mut());
         let start = store_now(self.network.clock.now().saturating_sub(self.now())).lease;
@@ -141,6 +151,7 @@ impl Run {
             stopped,
             releases,
             longest_backlog,
+            clean_up,
         }
     }
 
@@ -312,8 +323,8 @@ impl Run {
         self.expect_free(&reported);
     }
 
-    /// Lets the calls finish. Each lock must then be free, and the clients silent.
-    async fn finish(&self) {
+    /// Lets the calls finish. Each lock must then be free.
+    async fn finish(&self) -> Option<CleanUp> {
         let (scenario, stopped) = (&self.scenario, self.now());
         let each = (scenario.cost() + scenario.cycle() / 16) * 4;
         let count = u32::try_from(self.active_calls.get()).expect("a small number");
@@ -324,36 +335,28 @@ impl Run {
             previous = self.active_calls.get();
             if self.requests() > MAX_REQUESTS && is_advancing {
                 // Many waiters that poll are costly to simulate, but that is no livelock.
-                return;
+                return None;
             }
             if self.now() > limit || self.requests() > MAX_REQUESTS {
                 let (count, waited) = (self.active_calls.get(), self.now() - stopped);
                 let what = format!("{count} calls still wait {waited:?} after the last arrival");
-                return self.violate(Check::Livelock, what);
+                self.violate(Check::Livelock, what);
+                return None;
             }
             sleep(scenario.timeline().period / 4).await;
         }
         sleep(ms(1_000) + scenario.request_time() * 4).await;
         self.expect_free(&BTreeSet::new());
-        let before = self.requests();
-        sleep(self.clean_up_time()).await;
-        let (quiet, calls) = (self.requests(), self.history.borrow().calls.len() as u64);
-        sleep(scenario.ttl).await;
-        let (clean_up, idle) = (quiet - before, self.requests() - quiet);
-        if idle > 0 || clean_up > calls * 6 {
-            let what = format!("after {calls} calls, {clean_up} requests and then {idle} more");
-            self.violate(Check::Cost, what);
-        }
+        Some(self.watch_clean_up().await)
     }
 
-    /// Returns how long a client may keep sending releases after its last call.
-    fn clean_up_time(&self) -> Duration {
-        let usual = self.scenario.ttl + ms(10_000);
+    /// Watches for one TTL longer than any clean-up may take.
+    async fn watch_clean_up(&self) -> CleanUp {
+        let (start, before) = (self.network.clock.now(), self.requests());
+        sleep(longest_clean_up(&self.scenario) + self.scenario.ttl).await;
 
-        // "Calls time out on a slow store" in `docs/operating/timeouts.md` states this exception.
-        let misses_replies =
-            self.scenario.store == StoreKind::Quorum && self.scenario.is_beyond_first_timeout();
-        if misses_replies { usual.max(QuorumStoreBuilder::MAX_TTL + ms(10_000)) } else { usual }
+        let lasted = self.network.state().last_request.saturating_since(start);
+        CleanUp { requests: self.requests() - before, lasted }
     }
 
     fn expect_free(&self, reported: &BTreeSet<LockName>) {

@@ -38,6 +38,8 @@ pub(crate) struct Acquire {
     pub(crate) call: Option<usize>,
     pub(crate) connection: Connection,
     pub(crate) names: Names,
+    /// How long its queue entry lasts without a poll, if it asked for one.
+    pub(crate) entry_lifetime: Option<Duration>,
     pub(crate) time: Range<Duration>,
     pub(crate) answer: Answer,
 }

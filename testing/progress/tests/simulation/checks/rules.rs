@@ -62,8 +62,8 @@ impl Judge<'_> {
         })
     }
 
-    /// Returns the time for which a waiter may miss wakeups, because its quorum became slow before
-    /// it queued. "Recovery time" in `docs/concepts/waiting.md` states that exception.
+    /// Returns the time for which a waiter may miss wakeups, because the queue entry that it made
+    /// on a slowed quorum has expired. "Recovery time" in `docs/concepts/waiting.md` states that.
     pub(super) fn sleep_after_slow_spell(&self, call: &Call) -> Option<Range<Duration>> {
         let is_slowed = matches!(self.scenario.disturbance, Disturbance::LatencyStep(_));
         let timeline = self.scenario.timeline();
@@ -85,7 +85,10 @@ impl Judge<'_> {
         let latest = wait.end.min(queued.time.end + self.scenario.ttl);
         let next_request = own().map(|it| it.time.start).find(|at| *at >= timeline.healed);
         let woke = next_request.map_or(latest, |at| at.min(latest));
-        Some(timeline.healed..woke.max(timeline.healed))
+
+        let expired = queued.time.start + queued.entry_lifetime?;
+        let sleep = expired.max(timeline.healed)..woke;
+        (!sleep.is_empty()).then_some(sleep)
     }
 
     /// Checks that a name has no holder only while each of its waiters has one brief turn.
