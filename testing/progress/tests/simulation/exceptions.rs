@@ -11,7 +11,7 @@ use crate::{
     history::{Call, Outcome},
     run::{CleanUp, Outcomes, run},
     scenario::{Disturbance, Lock, Patience, Scenario, ms},
-    traffic::{Answer, SlowReply},
+    traffic::{Acquire, Answer, SlowReply},
 };
 
 const LOST_REPLIES: u64 = 475;
@@ -183,14 +183,25 @@ fn only_an_owner_that_has_just_held_the_lock_may_pass() {
 #[test]
 fn client_of_a_distant_quorum_repeats_a_release_for_one_maximum_ttl() {
     let scenario = Scenario::of(REPEATS_A_RELEASE);
-    assert_fails(&scenario, Check::Cost, |it| clean_up(it).lasted = ms(70_001));
-    assert_fails(&scenario, Check::Cost, |it| clean_up(it).requests = 1_000);
+    assert_fails(&scenario, Check::Cost, |it| _ = clean_up(it).lasted.insert(11, ms(70_001)));
+
+    // The run has 12 calls, which may cause six requests each.
+    assert_fails(&scenario, Check::Cost, |it| clean_up(it).requests = 73);
 }
 
 #[test]
 fn only_a_client_whose_first_acquire_timed_out_may_repeat_a_release() {
-    assert_fails(&Scenario::of(REPEATS_A_RELEASE), Check::Cost, |outcomes| {
-        outcomes.traffic.acquires.retain(|it| it.answer != Answer::Missing);
+    // Client 11 repeats a release, and client 19 makes no call.
+    let scenario = Scenario::of(REPEATS_A_RELEASE);
+    assert_fails(&scenario, Check::Cost, |it| _ = clean_up(it).lasted.insert(19, ms(40_001)));
+
+    assert_fails(&scenario, Check::Cost, |outcomes| {
+        // Two servers now answer client 11 before it misses their replies.
+        let acquires = &mut outcomes.traffic.acquires;
+        let first = acquires.iter().position(|it| it.connection.client == 11).expect("a request");
+        let answered = [first, first + 1]
+            .map(|index| Acquire { answer: Answer::NotGranted, ..acquires[index].clone() });
+        acquires.splice(first..first, answered);
     });
 }
 
@@ -211,9 +222,13 @@ fn slow_spell_excuses_a_waiter_that_queued_in_it_for_one_ttl() {
         outcomes.traffic.acquires.retain(|it| it.call != Some(24));
     });
 
-    // Its first request now counts as its last, so its excuse ends about 7 s earlier.
+    // Its first request now queues it, so its excuse ends about 7 s earlier.
     assert_fails(&scenario, Check::Livelock, |outcomes| {
-        outcomes.traffic.acquires.retain(|it| it.call != Some(24) || it.time.end < ms(8_000));
+        let acquires = &mut outcomes.traffic.acquires;
+        acquires.retain(|it| it.call != Some(24) || it.time.end < ms(8_000));
+        for acquire in acquires.iter_mut().filter(|it| it.call == Some(24)) {
+            acquire.entry_lifetime = Some(ms(3_000));
+        }
     });
 }
 

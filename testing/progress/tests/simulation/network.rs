@@ -38,8 +38,8 @@ pub(crate) struct State {
     pub(crate) is_over: bool,
     /// The number of requests so far, counting those to a quorum once.
     pub(crate) requests: u64,
-    /// When the last request was sent to any server.
-    pub(crate) last_request: Moment,
+    /// When each client last sent a request to any server.
+    pub(crate) last_sent: BTreeMap<usize, Moment>,
     pub(crate) traffic: Traffic,
     /// The start of the run's history. Acquires are recorded only once it is set.
     pub(crate) recording_since: Option<Moment>,
@@ -86,7 +86,7 @@ impl Network {
             loses_replies: false,
             is_over: false,
             requests: 0,
-            last_request: Moment::START,
+            last_sent: BTreeMap::new(),
             traffic: Traffic::default(),
             recording_since: None,
             random: StdRng::seed_from_u64(!seed),

@@ -131,7 +131,7 @@ impl Remote {
                     return Err(StoreError::unavailable("the request was not sent"));
                 }
                 state.requests += u64::from(connection.server == 0);
-                state.last_request = now;
+                state.last_sent.insert(connection.client, now);
                 state.transmit((connection, Direction::ToServer), now, arrive);
                 Ok(())
             })?;

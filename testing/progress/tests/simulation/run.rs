@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     future::poll_fn,
     pin::pin,
     rc::Rc,
@@ -56,8 +56,8 @@ pub(crate) struct Outcomes {
 #[derive(Debug)]
 pub(crate) struct CleanUp {
     pub(crate) requests: u64,
-    /// The time until the last of those requests.
-    pub(crate) lasted: Duration,
+    /// For each client, the time until the last of those requests.
+    pub(crate) lasted: BTreeMap<usize, Duration>,
 }
 
 struct Run {
@@ -355,8 +355,10 @@ impl Run {
         let (start, before) = (self.network.clock.now(), self.requests());
         sleep(longest_clean_up(&self.scenario) + self.scenario.ttl).await;
 
-        let lasted = self.network.state().last_request.saturating_since(start);
-        CleanUp { requests: self.requests() - before, lasted }
+        let state = self.network.state();
+        let lasted =
+            state.last_sent.iter().map(|(client, at)| (*client, at.saturating_since(start)));
+        CleanUp { requests: state.requests - before, lasted: lasted.collect() }
     }
 
     fn expect_free(&self, reported: &BTreeSet<LockName>) {

@@ -32,7 +32,7 @@ pub(crate) struct SlowReply {
 }
 
 /// One acquire request to one server.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Acquire {
     /// The call that sent it, unless a background task did.
     pub(crate) call: Option<usize>,

@@ -77,7 +77,7 @@ impl Judge<'_> {
 
         let own = || self.outcomes.traffic.sent_by(call);
         let queued = own().filter(|it| it.time.start < timeline.healed).last()?;
-        if queued.answer != Answer::NotGranted || queued.time.end < timeline.disturbed {
+        if queued.answer != Answer::NotGranted {
             return None;
         }
 
