@@ -232,7 +232,8 @@ impl Judge<'_> {
                     _ => 0.0,
                 };
                 let bound = bound.max(scenario.request_time().mul_f64(queued))
-                    + poll.mul_f64(f64::from(waiting));
+                    + poll.mul_f64(f64::from(waiting))
+                    + self.reservation_time(waiting);
                 let is_long = |calm: &Range<Duration>, since: Duration| {
                     at.min(calm.end).saturating_sub(since.max(calm.start)) > bound
                 };

@@ -10,7 +10,7 @@ use crate::{
     checks::{Check, judge},
     history::{Call, Outcome},
     run::{CleanUp, Outcomes, run},
-    scenario::{Disturbance, Lock, Patience, Scenario, ms},
+    scenario::{Disturbance, Lock, Patience, Scenario, StoreKind, ms},
     traffic::{Acquire, Answer, SlowReply},
 };
 
@@ -21,6 +21,9 @@ const REPEATS_A_RELEASE: u64 = 282_440_947;
 const SLEEPS_AFTER_A_SLOW_SPELL: u64 = 282_442_325;
 const EXPIRED_CLAIMS: [u64; 2] = [55_239_977, 200_787_407];
 const REJOINS_AT_THE_BACK: u64 = 122_918_284;
+const TWO_ROUND_TRIPS: u64 = 60_131_182;
+const SUBSCRIBES_WITHOUT_A_WAIT: u64 = 60_133_021;
+const RESERVED_UNTIL_A_POLL: u64 = 60_135_551;
 const SEEMS_TO_REENTER: u64 = 200_781_295;
 
 #[track_caller]
@@ -144,6 +147,46 @@ fn single_attempt_gets_one_request_timeout() {
     let patience = Patience::OneAttempt;
     let scenario = Scenario { lock: Lock::Mutex, patience, ..Scenario::of(LOST_REPLIES) };
     assert_fails(&scenario, Check::WaitLimit, |it| end_after(&mut it.history.calls[0], ms(1_010)));
+}
+
+#[test]
+fn reentrant_mutex_on_a_quorum_gets_eight_round_trips() {
+    // Call 47 has a limit of 2 s, and eight round trips take up to 650 ms.
+    let scenario = Scenario::of(TWO_ROUND_TRIPS);
+    assert_fails(&scenario, Check::WaitLimit, |it| end_after(&mut it.history.calls[47], ms(2_660)));
+}
+
+#[test]
+fn other_mutexes_on_a_quorum_get_four_round_trips() {
+    let scenario = Scenario { lock: Lock::Mutex, ..Scenario::of(TWO_ROUND_TRIPS) };
+    assert_fails(&scenario, Check::WaitLimit, |it| end_after(&mut it.history.calls[47], ms(2_345)));
+}
+
+#[test]
+fn enqueue_without_a_wait_gets_more_time_only_to_subscribe() {
+    let scenario = Scenario::of(SUBSCRIBES_WITHOUT_A_WAIT);
+    assert_fails(&scenario, Check::WaitLimit, |outcomes| {
+        outcomes.traffic.acquires.iter_mut().for_each(|it| it.is_subscribed = true);
+    });
+
+    // `enqueue` and `granted` each get two requests and one subscription.
+    assert_fails(&scenario, Check::WaitLimit, |outcomes| {
+        end_after(&mut outcomes.history.calls[21], ms(16_100));
+    });
+}
+
+#[test]
+fn only_polling_sets_leave_their_names_unused_for_seconds() {
+    // Nothing is held from 43.4 to 46.9 s.
+    let scenario = Scenario::of(RESERVED_UNTIL_A_POLL);
+    assert_fails(&scenario, Check::Livelock, |outcomes| {
+        let idle = ms(43_500)..ms(50_500);
+        outcomes.history.calls.retain(|it| it.granted_at().is_none_or(|at| !idle.contains(&at)));
+    });
+
+    let notified = Scenario { store: StoreKind::HandOffs, ..scenario.clone() };
+    let violations = judge(&notified, &run(&scenario));
+    assert!(violations.iter().any(|it| it.0 == Check::Livelock), "{violations:?}");
 }
 
 #[test]

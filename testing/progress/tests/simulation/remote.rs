@@ -60,6 +60,7 @@ impl Remote {
         let call = CALL.try_get().ok();
         let names = request.names.clone();
         let entry_lifetime = request.place.map(|place| place.live);
+        let is_subscribed = request.listener.is_some();
         let sent = self.network.clock.now();
         let result = self.call(by, move |server, now| server.acquire(request, now)).await;
         let ended = self.network.clock.now();
@@ -73,7 +74,8 @@ impl Remote {
         if let Some(start) = state.recording_since {
             let time = sent.saturating_since(start)..ended.saturating_since(start);
             let connection = self.connection;
-            let acquire = Acquire { call, connection, names, entry_lifetime, time, answer };
+            let acquire =
+                Acquire { call, connection, names, entry_lifetime, is_subscribed, time, answer };
             if *IS_TRACED && answer == Answer::Missing {
                 println!("{acquire:?}");
             }

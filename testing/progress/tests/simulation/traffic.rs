@@ -40,6 +40,8 @@ pub(crate) struct Acquire {
     pub(crate) names: Names,
     /// How long its queue entry lasts without a poll, if it asked for one.
     pub(crate) entry_lifetime: Option<Duration>,
+    /// Whether it named a subscription for notifications.
+    pub(crate) is_subscribed: bool,
     pub(crate) time: Range<Duration>,
     pub(crate) answer: Answer,
 }

@@ -32,6 +32,20 @@ impl Judge<'_> {
         self.round_trip() * 4 + TICKS + ms(poll)
     }
 
+    /// Returns for how long polling sets may pass their names around, while this many calls wait.
+    /// `docs/concepts/waiting.md` states that exception to rule 1.
+    pub(super) fn reservation_time(&self, waiting: i32) -> Duration {
+        let Names::Shared(names) = self.scenario.names else { return Duration::ZERO };
+        let has_sets = self.groups.iter().any(|group| matches!(group.lock, Lock::Sets(_)));
+        if !has_sets || self.scenario.store != StoreKind::PolledQueue {
+            return Duration::ZERO;
+        }
+
+        // Each set in a name's queue keeps it until its next poll, once it is first.
+        let queued = f64::from(waiting) / names as f64;
+        ms(250).mul_f64(queued).min(ms(5_000))
+    }
+
     /// Returns `true` if `acquire` was granted too late to use. Its waiter then queues again, as
     /// "Recovery time" in `docs/concepts/waiting.md` says.
     fn came_too_late(&self, acquire: &Acquire) -> bool {

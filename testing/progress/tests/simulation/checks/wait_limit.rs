@@ -38,7 +38,8 @@ impl Judge<'_> {
         let overrun = self.overrun(call, limit) + TICKS;
         let longest = match self.groups[call.request.group].lock {
             // These make two calls with the same limit.
-            Lock::Nested | Lock::Enqueued => (limit + overrun) * 2,
+            Lock::Nested => (limit + overrun) * 2,
+            Lock::Enqueued => (limit + overrun + self.subscription_time(call, limit)) * 2,
             // The second part gets an attempt of its own.
             Lock::AllOf => limit + overrun * 2,
             _ => limit + overrun,
@@ -64,18 +65,49 @@ impl Judge<'_> {
         }
 
         let usual = self.usual_overrun(call);
-        if self.follows_lost_replies(call) { usual.max(REQUEST_TIMEOUT) } else { usual }
+        if self.follows_lost_replies(call) {
+            return usual.max(REQUEST_TIMEOUT);
+        }
+        if self.grants_take_two_round_trips() {
+            let for_grants = self.round_trip_of(call) * 8;
+            return usual.max(for_grants.min(REQUEST_TIMEOUT));
+        }
+        usual
+    }
+
+    /// Returns `true` if the clients take re-entrant mutexes on a quorum.
+    fn grants_take_two_round_trips(&self) -> bool {
+        self.scenario.store == StoreKind::Quorum
+            && self.groups.iter().any(|group| group.lock == Lock::Reentrant)
+    }
+
+    /// Returns the time for subscribing and repeating its request, if a single attempt had to do so.
+    fn subscription_time(&self, call: &Call, limit: Duration) -> Duration {
+        let mut own = self.outcomes.traffic.sent_by(call);
+        let had_to_subscribe = self.scenario.store == StoreKind::HandOffs
+            && own.any(|it| it.answer == Answer::NotGranted && !it.is_subscribed);
+        if !limit.is_zero() || !had_to_subscribe {
+            return Duration::ZERO;
+        }
+
+        // Earlier timeouts lengthen that of a subscription, unlike that of a single attempt.
+        REQUEST_TIMEOUT * 5 + self.request_timeout(call)
     }
 
     /// Returns 100 ms or four round trips.
     fn usual_overrun(&self, call: &Call) -> Duration {
+        ms(100).max(self.round_trip_of(call) * 4)
+    }
+
+    /// Returns the longest round trip that the call's client can have measured.
+    fn round_trip_of(&self, call: &Call) -> Duration {
         let mut round_trip = self.round_trip() + self.outcomes.traffic.rounding;
         if let Disturbance::LatencyStep(step) = self.scenario.disturbance
             && self.wait_of(call).end >= self.scenario.timeline().disturbed
         {
             round_trip += step * 4 / 3;
         }
-        ms(100).max(round_trip * 4)
+        round_trip
     }
 
     /// Returns the most that its own client's slow replies can have made of a call's request timeout.
