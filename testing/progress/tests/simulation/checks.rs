@@ -232,10 +232,11 @@ impl Judge<'_> {
                     _ => 0.0,
                 };
                 let bound = bound.max(scenario.request_time().mul_f64(queued))
-                    + poll.mul_f64(f64::from(waiting))
-                    + self.reservation_time(waiting);
+                    + poll.mul_f64(f64::from(waiting));
                 let is_long = |calm: &Range<Duration>, since: Duration| {
-                    at.min(calm.end).saturating_sub(since.max(calm.start)) > bound
+                    let idle = at.min(calm.end).saturating_sub(since.max(calm.start));
+                    // Looking for an exception is costly.
+                    idle > bound && idle > bound + self.reservation_time(since)
                 };
                 if let Some(since) = idle_since
                     && self.calm.iter().any(|calm| is_long(calm, since))

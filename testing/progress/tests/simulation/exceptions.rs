@@ -157,9 +157,15 @@ fn reentrant_mutex_on_a_quorum_gets_eight_round_trips() {
 }
 
 #[test]
-fn other_mutexes_on_a_quorum_get_four_round_trips() {
-    let scenario = Scenario { lock: Lock::Mutex, ..Scenario::of(TWO_ROUND_TRIPS) };
-    assert_fails(&scenario, Check::WaitLimit, |it| end_after(&mut it.history.calls[47], ms(2_345)));
+fn other_locks_and_stores_get_four_round_trips() {
+    let mutex = Scenario { lock: Lock::Mutex, ..Scenario::of(TWO_ROUND_TRIPS) };
+    let one_server = Scenario { store: StoreKind::HandOffs, ..Scenario::of(TWO_ROUND_TRIPS) };
+
+    for scenario in [mutex, one_server] {
+        assert_fails(&scenario, Check::WaitLimit, |outcomes| {
+            end_after(&mut outcomes.history.calls[47], ms(2_345));
+        });
+    }
 }
 
 #[test]
@@ -169,9 +175,16 @@ fn enqueue_without_a_wait_gets_more_time_only_to_subscribe() {
         outcomes.traffic.acquires.iter_mut().for_each(|it| it.is_subscribed = true);
     });
 
-    // `enqueue` and `granted` each get two requests and one subscription.
+    // `enqueue` and `granted` each get two requests of 1 s, and one subscription of 5 s.
     assert_fails(&scenario, Check::WaitLimit, |outcomes| {
-        end_after(&mut outcomes.history.calls[21], ms(16_100));
+        end_after(&mut outcomes.history.calls[21], ms(14_100));
+    });
+
+    // On a healthy store, a subscription has the configured timeout too.
+    let healthy = Scenario { disturbance: Disturbance::None, ..scenario };
+    assert_fails(&healthy, Check::WaitLimit, |outcomes| {
+        let call = outcomes.history.calls.iter_mut().find(|it| it.request.group == 0);
+        end_after(call.expect("a call"), ms(6_100));
     });
 }
 
@@ -185,8 +198,12 @@ fn only_polling_sets_leave_their_names_unused_for_seconds() {
     });
 
     let notified = Scenario { store: StoreKind::HandOffs, ..scenario.clone() };
-    let violations = judge(&notified, &run(&scenario));
-    assert!(violations.iter().any(|it| it.0 == Check::Livelock), "{violations:?}");
+    let without_sets = Scenario { lock: Lock::AllOf, ..scenario.clone() };
+    let outcomes = run(&scenario);
+    for other in [notified, without_sets] {
+        let violations = judge(&other, &outcomes);
+        assert!(violations.iter().any(|it| it.0 == Check::Livelock), "{violations:?}");
+    }
 }
 
 #[test]

@@ -32,18 +32,22 @@ impl Judge<'_> {
         self.round_trip() * 4 + TICKS + ms(poll)
     }
 
-    /// Returns for how long polling sets may pass their names around, while this many calls wait.
+    /// Returns for how long the sets that wait at `time` may pass their names around, if they poll.
     /// `docs/concepts/waiting.md` states that exception to rule 1.
-    pub(super) fn reservation_time(&self, waiting: i32) -> Duration {
+    pub(super) fn reservation_time(&self, time: Duration) -> Duration {
         let Names::Shared(names) = self.scenario.names else { return Duration::ZERO };
-        let has_sets = self.groups.iter().any(|group| matches!(group.lock, Lock::Sets(_)));
-        if !has_sets || self.scenario.store != StoreKind::PolledQueue {
+        if self.scenario.store != StoreKind::PolledQueue {
             return Duration::ZERO;
         }
 
-        // Each set in a name's queue keeps it until its next poll, once it is first.
-        let queued = f64::from(waiting) / names as f64;
-        ms(250).mul_f64(queued).min(ms(5_000))
+        let sets = self.calls.iter().filter(|call| {
+            let is_set = matches!(self.groups[call.request.group].lock, Lock::Sets(_));
+            is_set && self.wait_of(call).contains(&time)
+        });
+        let wanted: usize = sets.map(|call| call.request.names.len()).sum();
+
+        // Each set that wants a name can keep it until its next poll.
+        ms(250).mul_f64(wanted as f64 / names as f64).min(ms(5_000))
     }
 
     /// Returns `true` if `acquire` was granted too late to use. Its waiter then queues again, as

@@ -91,7 +91,11 @@ impl Judge<'_> {
         }
 
         // Earlier timeouts lengthen that of a subscription, unlike that of a single attempt.
-        REQUEST_TIMEOUT * 5 + self.request_timeout(call)
+        let request = self.request_timeout(call);
+        let was_disturbed = self.scenario.disturbance != Disturbance::None
+            && self.wait_of(call).end >= self.scenario.timeline().disturbed;
+        let subscription = if was_disturbed { REQUEST_TIMEOUT * 5 } else { request };
+        subscription + request
     }
 
     /// Returns 100 ms or four round trips.
