@@ -1,10 +1,10 @@
 """Runs the manual's leader recipe on a thread, through the failures that it must survive."""
 
 import queue
-import runpy
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 
 import pytest
@@ -39,11 +39,16 @@ class Worker:
         source = example_with("def lead")
         source = replace_once(source, "ttl=10, wait=5", "ttl=3, wait=begin_campaign()")
         source = replace_once(source, "timeout=1", "timeout=0.01")
-        hooks = {"print": self.work, "begin_campaign": self.begin_campaign}
-        recipe = runpy.run_path(save(source, server, folder), hooks)
 
-        self.locks: fencelock.Client = recipe["locks"]
-        self.thread = threading.Thread(target=recipe["lead"], args=[self.stop], daemon=True)
+        # The recipe logs tracebacks, for which Python 3.15 warns unless its module has a loader.
+        spec = spec_from_file_location("recipe", save(source, server, folder))
+        recipe = module_from_spec(spec)
+        recipe.print = self.work
+        recipe.begin_campaign = self.begin_campaign
+        spec.loader.exec_module(recipe)
+
+        self.locks: fencelock.Client = recipe.locks
+        self.thread = threading.Thread(target=recipe.lead, args=[self.stop], daemon=True)
 
     def begin_campaign(self) -> float:
         """Returns the wait limit."""
