@@ -65,7 +65,8 @@ impl<G> Queued<G> {
 
     /// Waits until the lock is granted. The wait limit applies to each call separately. With a
     /// limit of zero, a call checks for a grant and sends any request that is due, which can take
-    /// the request timeout.
+    /// the request timeout. If the client must also subscribe to notifications, it can take up to
+    /// four request timeouts.
     ///
     /// # Errors
     ///
