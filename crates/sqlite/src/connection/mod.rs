@@ -326,7 +326,13 @@ struct Moved {
 
 /// Checks the file's layout, configures the connection and opens the log.
 fn prepare(sql: &Sql, path: &Path, options: &Options) -> Result<(), Failure> {
-    schema::claim(sql, path)?;
+    let claimed = schema::claim(sql, path);
+    if matches!(claimed, Err(Failure::Busy)) {
+        // Closing the last connection would remove a log that other threads are about to use.
+        sql.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+    }
+    claimed?;
+
     settle(sql, options)?;
 
     // After a change of journal mode, SQLite opens the log only at the next read.

@@ -29,6 +29,39 @@ fn connection_is_unusable_after_rename() {
 }
 
 #[test]
+fn opener_that_finds_the_file_busy_leaves_its_log() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("locks.db");
+    schema::create(&path).expect("a file");
+
+    // The opener must migrate the file, which this transaction prevents.
+    let writer = Sql::open(&path).expect("a connection");
+    writer.execute_batch("PRAGMA user_version = 2; BEGIN IMMEDIATE").expect("a transaction");
+    let opener = Sql::open(&path).expect("a connection");
+    opener.busy_timeout(Duration::ZERO).expect("a timeout");
+    assert!(matches!(prepare(&opener, &path, &options()), Err(Failure::Busy)));
+
+    drop(writer);
+    drop(opener);
+    assert!(path::beside(&path, "-wal").exists());
+    assert!(path::beside(&path, "-shm").exists());
+}
+
+#[test]
+fn refused_database_is_left_without_a_log() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("other.db");
+    let other = Sql::open(&path).expect("a connection");
+    other.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE mine (x)").expect("a table");
+    drop(other);
+
+    let error = Connection::open(&path, &options()).expect_err("a refusal").into_store_error(&path);
+    assert!(error.to_string().contains("belongs to another program"), "{error}");
+    assert!(!path::beside(&path, "-wal").exists());
+    assert!(!path::beside(&path, "-shm").exists());
+}
+
+#[test]
 fn log_length_is_reported_once_per_commit() {
     let folder = tempfile::tempdir().expect("a folder");
     let connection =
