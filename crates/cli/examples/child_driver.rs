@@ -17,6 +17,7 @@
 mod child;
 
 use std::cell::Cell;
+use std::io::{self, Write as _};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
@@ -110,7 +111,7 @@ async fn drive(
         kill_at: deadlines,
         stop: stops,
         still_valid: &|| invalid_at.is_none_or(|deadline| !deadline.is_past()),
-        notice: &|notice: Notice| eprintln!("notice: {notice:?}: {notice}"),
+        notice: &|notice: Notice| report(&format!("notice: {notice:?}: {notice}")),
         left_behind_grace: options.left_behind_grace,
         grace_after_failure: options.left_behind_grace,
         is_finishing: &Cell::new(false),
@@ -121,13 +122,19 @@ async fn drive(
         outcome = supervise(child, watchdog, signals, controls) => outcome?,
         () = lease(options, renew, stop) => return Err("the lease ended first".into()),
     };
-    eprintln!("outcome: {outcome:?} pid {pid}");
+    report(&format!("outcome: {outcome:?} pid {pid}"));
 
     if let Some(signal) = outcome.keyboard_signal {
         return Ok(End::Typed(signal));
     }
     let code = if outcome.stopped_by_us.is_some() { 79 } else { outcome.status.exit_code() };
     Ok(End::Code(code))
+}
+
+/// Prints a line with one write. `eprintln!` uses several, so the command's output could split it.
+fn report(line: &str) {
+    let line = format!("{line}\n");
+    io::stderr().write_all(line.as_bytes()).expect("standard error is open");
 }
 
 /// Plays the part of the lock; never returns.
