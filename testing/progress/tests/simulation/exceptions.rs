@@ -10,7 +10,7 @@ use crate::{
     checks::{Check, judge},
     history::{Call, Outcome},
     run::{CleanUp, Outcomes, run},
-    scenario::{Disturbance, Lock, Patience, Scenario, StoreKind, ms},
+    scenario::{Disturbance, Lock, Names, Patience, Scenario, StoreKind, ms},
     traffic::{Acquire, Answer, SlowReply},
 };
 
@@ -32,7 +32,12 @@ fn assert_fails(scenario: &Scenario, check: Check, alter: impl FnOnce(&mut Outco
     assert_eq!(judge(scenario, &outcomes), []);
 
     alter(&mut outcomes);
-    let violations = judge(scenario, &outcomes);
+    assert_violates(scenario, &outcomes, check);
+}
+
+#[track_caller]
+fn assert_violates(scenario: &Scenario, outcomes: &Outcomes, check: Check) {
+    let violations = judge(scenario, outcomes);
     assert!(violations.iter().any(|it| it.0 == check), "no {check:?} in {violations:?}");
 }
 
@@ -48,6 +53,18 @@ fn clean_up(outcomes: &mut Outcomes) -> &mut CleanUp {
 fn end_after(call: &mut Call, wait: Duration) {
     call.result = Some((call.started + wait, Outcome::Busy));
     call.ended = None;
+}
+
+/// Makes the first call find its lock busy without a subscription, and end after `wait`.
+fn subscribe_and_end_after(outcomes: &mut Outcomes, wait: Duration) {
+    let call = outcomes.history.calls.iter_mut().find(|it| it.request.group == 0);
+    let call = call.expect("a call");
+    end_after(call, wait);
+
+    let acquire = outcomes.traffic.acquires.iter_mut().find(|it| it.call == Some(call.number));
+    let acquire = acquire.expect("a request");
+    acquire.answer = Answer::NotGranted;
+    acquire.is_subscribed = false;
 }
 
 fn lengthen_claims(outcomes: &mut Outcomes) {
@@ -157,6 +174,15 @@ fn reentrant_mutex_on_a_quorum_gets_eight_round_trips() {
 }
 
 #[test]
+fn eight_round_trips_must_fit_in_one_request_timeout() {
+    // The limit is 2 s and the request timeout is 1 s, which now fits four round trips but not eight.
+    let mut scenario = Scenario::of(TWO_ROUND_TRIPS);
+    scenario.link.round_trip = ms(140);
+
+    assert_fails(&scenario, Check::WaitLimit, |it| end_after(&mut it.history.calls[0], ms(3_010)));
+}
+
+#[test]
 fn other_locks_and_stores_get_four_round_trips() {
     let mutex = Scenario { lock: Lock::Mutex, ..Scenario::of(TWO_ROUND_TRIPS) };
     let one_server = Scenario { store: StoreKind::HandOffs, ..Scenario::of(TWO_ROUND_TRIPS) };
@@ -182,28 +208,40 @@ fn enqueue_without_a_wait_gets_more_time_only_to_subscribe() {
 
     // On a healthy store, a subscription has the configured timeout too.
     let healthy = Scenario { disturbance: Disturbance::None, ..scenario };
-    assert_fails(&healthy, Check::WaitLimit, |outcomes| {
-        let call = outcomes.history.calls.iter_mut().find(|it| it.request.group == 0);
-        end_after(call.expect("a call"), ms(6_100));
-    });
+    assert_fails(&healthy, Check::WaitLimit, |it| subscribe_and_end_after(it, ms(8_100)));
+}
+
+#[test]
+fn enqueue_with_a_wait_gets_no_time_to_subscribe() {
+    let scenario = Scenario {
+        patience: Patience::Wait(ms(2_000)),
+        disturbance: Disturbance::None,
+        ..Scenario::of(SUBSCRIBES_WITHOUT_A_WAIT)
+    };
+
+    // `enqueue` and `granted` each get the limit and the usual overrun.
+    assert_fails(&scenario, Check::WaitLimit, |it| subscribe_and_end_after(it, ms(4_300)));
 }
 
 #[test]
 fn only_polling_sets_leave_their_names_unused_for_seconds() {
     // Nothing is held from 43.4 to 46.9 s.
     let scenario = Scenario::of(RESERVED_UNTIL_A_POLL);
-    assert_fails(&scenario, Check::Livelock, |outcomes| {
-        let idle = ms(43_500)..ms(50_500);
-        outcomes.history.calls.retain(|it| it.granted_at().is_none_or(|at| !idle.contains(&at)));
-    });
+    let mut outcomes = run(&scenario);
+    assert_eq!(judge(&scenario, &outcomes), []);
 
     let notified = Scenario { store: StoreKind::HandOffs, ..scenario.clone() };
+    assert_violates(&notified, &outcomes, Check::Livelock);
     let without_sets = Scenario { lock: Lock::AllOf, ..scenario.clone() };
-    let outcomes = run(&scenario);
-    for other in [notified, without_sets] {
-        let violations = judge(&other, &outcomes);
-        assert!(violations.iter().any(|it| it.0 == Check::Livelock), "{violations:?}");
-    }
+    assert_violates(&without_sets, &outcomes, Check::Livelock);
+
+    let idle = ms(43_500)..ms(50_500);
+    outcomes.history.calls.retain(|it| it.granted_at().is_none_or(|at| !idle.contains(&at)));
+    assert_violates(&scenario, &outcomes, Check::Livelock);
+
+    // More sets for each name do not extend the exception beyond 5 s.
+    let crowded = Scenario { names: Names::Shared(1), ..scenario };
+    assert_violates(&crowded, &outcomes, Check::Livelock);
 }
 
 #[test]
@@ -287,6 +325,7 @@ fn slow_spell_excuses_a_waiter_that_queued_in_it_for_one_ttl() {
         let acquires = &mut outcomes.traffic.acquires;
         acquires.retain(|it| it.call != Some(24) || it.time.end < ms(8_000));
         for acquire in acquires.iter_mut().filter(|it| it.call == Some(24)) {
+            acquire.answer = Answer::NotGranted;
             acquire.entry_lifetime = Some(ms(3_000));
         }
     });
