@@ -130,11 +130,15 @@ async fn short_wait_allows_for_the_configured_acknowledgement() {
 }
 
 /// The client's request timeout is so long that a busy machine cannot be mistaken for it.
+async fn gives_up(client: &Client) {
+    let overrun = longest_overrun(client, millis(20)).await;
+    assert!(overrun < LONG_TIMEOUT / 4, "{overrun:?} on {client:?}");
+}
+
 async fn gives_up_once_frozen(client: Client, freeze: impl FnOnce()) {
     measure(&client).await;
     freeze();
-    let overrun = longest_overrun(&client, millis(20)).await;
-    assert!(overrun < LONG_TIMEOUT / 4, "{overrun:?} on {client:?}");
+    gives_up(&client).await;
 }
 
 /// A busy machine has the same effect on the tests below.
@@ -148,9 +152,7 @@ async fn blocked_caller_does_not_wait_for_a_long_request_timeout() {
         // This blocks as soon as every call has begun. A spawned task could run later, when the
         // registry's second caller has spent its wait and may take a whole request timeout.
         let block = async { std::thread::sleep(millis(500)) };
-        let (overrun, ()) = tokio::join!(biased; longest_overrun(&client, millis(20)), block);
-
-        assert!(overrun < LONG_TIMEOUT / 4, "{overrun:?} on {client:?}");
+        tokio::join!(biased; gives_up(&client), block);
     }
 }
 
