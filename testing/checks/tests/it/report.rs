@@ -13,7 +13,7 @@ const LOGS: &[(&str, &str)] = &[
         "FAILED 1s a/it\nFAILED 9s b/it\nFAILED 2s fencelock-python/pytest\nignored 4 in a: needs root\n",
     ),
     ("a.it.log", "---- x::y stdout ----\ntest result: FAILED. 10 passed; 1 failed; 4 ignored\n"),
-    ("b.it.log", "timeout: sending signal TERM\n"),
+    ("b.it.log", "......timeout: sending signal TERM to command\n"),
     (
         "fencelock-python.pytest.log",
         "FAILED tests/test_a.py::test_b[redis] - Error\n1 failed, 5 passed in 2s\n",
