@@ -134,3 +134,17 @@ fn old_server_or_missing_tool_stops_the_run_before_the_build() {
         assert!(!output.status.success() && !machine.path("built").exists(), "{output:?}");
     }
 }
+
+#[test]
+fn unknown_crate_stops_the_run_before_the_build() {
+    let machine = Machine::new("Linux", "exit 0");
+    machine.add_program("grep", "exec /bin/grep \"$@\"");
+    for tool in ["cargo", "cc", "flock", "xargs"] {
+        machine.add_program(tool, ": >built");
+    }
+    let output = machine.run("testing/run -p sqlite");
+
+    assert!(String::from_utf8_lossy(&output.stderr).contains("no crate is called"), "{output:?}");
+    assert_eq!(output.status.code(), Some(64), "{output:?}");
+    assert!(!machine.path("built").exists(), "{output:?}");
+}
