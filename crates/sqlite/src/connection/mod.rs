@@ -119,7 +119,7 @@ impl Connection {
         let mut sql = handle.lock()?;
         sql.busy_timeout(Duration::ZERO)?;
 
-        if let Err(failure) = prepare(&sql, path, options) {
+        if let Err(failure) = prepare(&sql, &log, path, options) {
             // A log that was removed meanwhile makes a sound file look damaged.
             return Err(if log.was_replaced() { Failure::Busy } else { failure });
         }
@@ -325,9 +325,9 @@ struct Moved {
 }
 
 /// Checks the file's layout, configures the connection and opens the log.
-fn prepare(sql: &Sql, path: &Path, options: &Options) -> Result<(), Failure> {
+fn prepare(sql: &Sql, log: &LogGuard, path: &Path, options: &Options) -> Result<(), Failure> {
     let claimed = schema::claim(sql, path);
-    if matches!(claimed, Err(Failure::Busy)) {
+    if matches!(claimed, Err(Failure::Busy)) && log.is_for_lock_file() {
         // Closing the last connection would remove a log that other threads are about to use.
         sql.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
     }

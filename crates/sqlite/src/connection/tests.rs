@@ -28,23 +28,43 @@ fn connection_is_unusable_after_rename() {
     assert!(!path.exists());
 }
 
+/// Tries to open the file while a writer is in `transaction`, and closes that connection last.
+fn open_while_busy(path: &Path, transaction: &str) {
+    let writer = Sql::open(path).expect("a connection");
+    writer.execute_batch(transaction).expect("a transaction");
+
+    let log = LogGuard::new(path, FileId::at(path).expect("a file")).expect("a guard");
+    let opener = Sql::open(path).expect("a connection");
+    opener.busy_timeout(Duration::ZERO).expect("a timeout");
+    assert!(matches!(prepare(&opener, &log, path, &options()), Err(Failure::Busy)));
+
+    drop(writer);
+    drop(opener);
+}
+
 #[test]
-fn opener_that_finds_the_file_busy_leaves_its_log() {
+fn busy_lock_file_keeps_its_log() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("locks.db");
     schema::create(&path).expect("a file");
 
-    // The opener must migrate the file, which this transaction prevents.
-    let writer = Sql::open(&path).expect("a connection");
-    writer.execute_batch("PRAGMA user_version = 2; BEGIN IMMEDIATE").expect("a transaction");
-    let opener = Sql::open(&path).expect("a connection");
-    opener.busy_timeout(Duration::ZERO).expect("a timeout");
-    assert!(matches!(prepare(&opener, &path, &options()), Err(Failure::Busy)));
+    // The opener must write, in order to migrate the file.
+    open_while_busy(&path, "PRAGMA user_version = 2; BEGIN IMMEDIATE");
 
-    drop(writer);
-    drop(opener);
     assert!(path::beside(&path, "-wal").exists());
     assert!(path::beside(&path, "-shm").exists());
+}
+
+#[test]
+fn busy_database_of_another_program_is_left_without_a_log() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("other.db");
+
+    // The database seems empty until this commits, so the opener tries to initialise it.
+    open_while_busy(&path, "PRAGMA journal_mode = WAL; BEGIN; CREATE TABLE mine (x)");
+
+    assert!(!path::beside(&path, "-wal").exists());
+    assert!(!path::beside(&path, "-shm").exists());
 }
 
 #[test]

@@ -32,6 +32,7 @@ use crate::{
         hard_links,
         log::{LogId, LogInUse, LogPaths},
         path::{self, FileId},
+        schema::APPLICATION_ID,
     },
     platform::{RangeLocks, platform},
 };
@@ -58,6 +59,7 @@ pub(crate) struct LogGuard {
     paths: LogPaths,
     file: FileId,
     log: Option<LogId>,
+    is_for_lock_file: bool,
     process: u32,
 }
 
@@ -75,7 +77,9 @@ impl LogGuard {
             }
         }
 
-        let mut guard = Self { paths, file, log: None, process: rt::process_id() };
+        let is_for_lock_file = has_application_id(&descriptors()[&file].database);
+        let mut guard =
+            Self { paths, file, log: None, is_for_lock_file, process: rt::process_id() };
         guard.log = guard.agreed_log()?;
         Ok(guard)
     }
@@ -151,6 +155,11 @@ impl LogGuard {
 
         hard_links::record_original(&self.paths.database);
         Ok(LogInUse { paths: self.paths.clone(), id: log })
+    }
+
+    /// Returns whether the database's header marked it as a lock file when the guard was created.
+    pub(crate) const fn is_for_lock_file(&self) -> bool {
+        self.is_for_lock_file
     }
 
     /// Returns whether a new connection would use the same log.
@@ -279,6 +288,15 @@ fn has_wal_mode(database: &File) -> bool {
     let mut version = [0];
     let read = database.read_exact_at(&mut version, WRITE_VERSION_OFFSET);
     read.is_ok() && version == [WAL]
+}
+
+/// Returns whether the database's header has [`APPLICATION_ID`]. Unlike SQL, this works on a busy file.
+fn has_application_id(database: &File) -> bool {
+    const APPLICATION_ID_OFFSET: u64 = 68;
+
+    let mut id = [0; 4];
+    let read = database.read_exact_at(&mut id, APPLICATION_ID_OFFSET);
+    read.is_ok() && i32::from_be_bytes(id) == APPLICATION_ID
 }
 
 /// Hashes a log to a byte in [`MARKERS`]. Every version that shares a file must agree on the result.
