@@ -103,7 +103,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "builder",
         ],
     ),
-    ("sqlite/file", &["path", "ownership", "hard_links", "log", "log_guard", "handle", "schema"]),
+    ("sqlite/file", &["path", "ownership", "hard_links", "log", "handle", "schema", "log_guard"]),
     ("sqlite/wakeups", &["wake_folder", "backlog", "outbox", "subscriber"]),
     (
         "sqlite/tables",
