@@ -285,6 +285,10 @@ class Client(_native.Client):
         generator, or if the work needs its guard for the fencing token or to check for a loss. A
         coroutine that loops needs that check, because it can swallow its cancellation.
 
+        The lock is released when the call returns, so it does not cover a task or future that is
+        still running. Wait for that work inside the function. The first time that the function
+        returns an unfinished future of `asyncio` or `concurrent.futures`, a warning is logged.
+
         Use `with` for a database transaction too, as `Lock` describes. A loss cannot interrupt a
         synchronous function, so one that also has Django's `@transaction.atomic`, for example,
         would commit over the next holder's updates and only then raise `Lost`.

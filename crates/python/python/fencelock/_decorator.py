@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import concurrent.futures
 import dataclasses
 import functools
 import inspect
@@ -48,6 +50,8 @@ class LockingDecorator:
         self._name = name
         self._skips = skips
         self._has_warned = False
+        # Django's `method_decorator` decorates again for each call, so a wrapper cannot keep this.
+        self._check_future = _FutureCheck()
 
     def __call__(self, /, *args: object, **kwargs: object) -> Callable[..., Any]:
         function = _only_argument(args, kwargs)
@@ -59,7 +63,7 @@ class LockingDecorator:
                 '`locked` needs the name of a lock, as in `@locks.locked("job")`; if it has one, '
                 "apply it to a function, below any `staticmethod` or `classmethod`"
             )
-        return decorate(self._lock, self._name, self._skips, function)
+        return decorate(self._lock, self._name, self._skips, self._check_future, function)
 
     def __bool__(self) -> bool:
         # Raising would break a program that tests an optional decorator.
@@ -86,7 +90,11 @@ def _is_function(value: object) -> TypeGuard[Callable[..., Any]]:
 
 
 def decorate(
-    lock: Callable[[str | bytes], Lock], name: Name, skips: bool, function: object
+    lock: Callable[[str | bytes], Lock],
+    name: Name,
+    skips: bool,
+    check_future: _FutureCheck,
+    function: object,
 ) -> Callable[..., Any]:
     if not _is_function(function):
         raise TypeError("`locked` takes a function; put it below `staticmethod` or `classmethod`")
@@ -100,7 +108,9 @@ def decorate(
         try:
             with mutex:
                 has_started = True
-                return _reject_lazy(function(*args, **kwargs))
+                result = _reject_lazy(function(*args, **kwargs))
+                check_future(function, result)
+                return result
         except Busy:
             if has_started or not skips:
                 raise
@@ -111,13 +121,52 @@ def decorate(
         try:
             async with mutex:
                 has_started = True
-                return _reject_lazy(await function(*args, **kwargs))
+                result = _reject_lazy(await function(*args, **kwargs))
+                check_future(function, result)
+                return result
         except Busy:
             if has_started or not skips:
                 raise
             return None
 
     return functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
+
+
+class _FutureCheck:
+    """Logs a warning the first time that each function returns an unfinished future."""
+
+    def __init__(self) -> None:
+        self._warned_functions: set[str] = set()
+
+    def __call__(self, function: object, result: object) -> None:
+        if not _is_unfinished_future(result):
+            return
+
+        # The `repr` of a partial function would show its arguments, which may be secret.
+        name = getattr(function, "__qualname__", type(function).__qualname__)
+        if name in self._warned_functions:
+            return
+        self._warned_functions.add(name)
+
+        # The lock may be meant only for starting the work, so the call must succeed. That also
+        # rules out `warnings.warn`, which raises under `-W error`.
+        logging.getLogger("fencelock").warning(
+            "`%s` returned an unfinished future, whose work continues after `locked` releases the "
+            "lock; await the future in an `async def` or wait for its result before returning, or "
+            "use `with` if only starting the work needs the lock",
+            name,
+        )
+
+
+def _is_unfinished_future(result: Any) -> bool:  # noqa: ANN401
+    # `isinstance` and `asyncio.isfuture` trust `__class__`, which mocks and lazy proxies override.
+    if not issubclass(type(result), (asyncio.Future, concurrent.futures.Future)):
+        return False
+
+    try:
+        return not result.done()
+    except Exception:  # A subclass need not support `done`.
+        return False
 
 
 def _reject_lazy(result: object) -> object:
