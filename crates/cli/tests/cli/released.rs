@@ -11,7 +11,7 @@
 //! Release 0.1.2 did the same, and wrote a run report. On PostgreSQL it left what it did on Redis,
 //! except for the dialects, and `pg_dump` saved the table.
 //!
-//! Releases 0.1.3 to 0.1.7 did the same, and also ran `resize` and the commands that take
+//! Releases 0.1.3 to 0.1.8 did the same, and also ran `resize` and the commands that take
 //! `--holder`.
 
 use std::{
@@ -45,6 +45,7 @@ const V0_1_4: Release = Release("0.1.4");
 const V0_1_5: Release = Release("0.1.5");
 const V0_1_6: Release = Release("0.1.6");
 const V0_1_7: Release = Release("0.1.7");
+const V0_1_8: Release = Release("0.1.8");
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
@@ -245,6 +246,12 @@ async fn redis_records_of_0_1_7_are_fully_read() {
 }
 
 #[tokio::test]
+async fn redis_records_of_0_1_8_are_fully_read() {
+    let server = V0_1_8.redis();
+    check(V0_1_8, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
+}
+
+#[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_2_is_fully_read_needs_postgres() {
     check_table(V0_1_2).await;
@@ -278,6 +285,12 @@ async fn table_of_0_1_6_is_fully_read_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_7_is_fully_read_needs_postgres() {
     check_table(V0_1_7).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn table_of_0_1_8_is_fully_read_needs_postgres() {
+    check_table(V0_1_8).await;
 }
 
 async fn check_table(release: Release) {
@@ -339,8 +352,14 @@ async fn sqlite_file_of_0_1_7_is_fully_read() {
 }
 
 #[tokio::test]
+async fn sqlite_file_of_0_1_8_is_fully_read() {
+    let folder = tempfile::tempdir().unwrap();
+    check(V0_1_8, "sqlite", &V0_1_8.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
+}
+
+#[tokio::test]
 async fn version_2_tickets_are_adopted() {
-    for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7] {
+    for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8] {
         let server = release.redis();
         for dialect in ["redislock", "redislock-fenced"] {
             let ticket = release.ticket(&format!("redis/ticket-{dialect}"));
@@ -389,9 +408,14 @@ fn json_keeps_the_fields_of_0_1_7() {
 }
 
 #[test]
+fn json_keeps_the_fields_of_0_1_8() {
+    check_json(V0_1_8);
+}
+
+#[test]
 fn run_report_keeps_its_released_fields() {
     let server = RedisServer::start();
-    for release in [V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7] {
+    for release in [V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8] {
         let fixture = release.fixture(&server.url());
         assert_eq!(fixture.run(["run", "job", "--report", "report", "--", "true"]).code, 0);
         let varying = ["wait_ms", "hold_ms", "fencing_token", "host", "started_at", "finished_at"];
@@ -423,6 +447,11 @@ fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_6() {
 #[test]
 fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_7() {
     check_json_of_resize_and_of_one_holder(V0_1_7);
+}
+
+#[test]
+fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_8() {
+    check_json_of_resize_and_of_one_holder(V0_1_8);
 }
 
 fn check_json_of_resize_and_of_one_holder(release: Release) {
