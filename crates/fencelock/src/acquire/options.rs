@@ -25,7 +25,7 @@ pub(crate) struct LockOptions {
     pub(crate) waited: Duration,
     /// Whether this is one of several locks that a single call acquires.
     pub(crate) is_part: bool,
-    /// Whether a long wait is normal, as in an election.
+    /// Whether this is a campaign in an election, for which a long wait is normal.
     pub(crate) is_standby: bool,
     pub(crate) claim: Option<Duration>,
     /// If set, the waiter polls with this strategy instead of queueing.

@@ -12,7 +12,7 @@ use fencelock_core::{
 };
 use fencelock_store::{Capabilities, rt};
 
-use super::options::LockOptions;
+use super::{options::LockOptions, passing::Passing};
 use crate::{
     engine::{Context, checked_ttl},
     guard::Guard,
@@ -37,6 +37,7 @@ pub(crate) struct Plan {
 pub(crate) struct LeaseOptions {
     pub(crate) renewal: Renew,
     pub(crate) policy: Policy,
+    pub(crate) passing: Passing,
 }
 
 impl Plan {
@@ -85,12 +86,13 @@ impl Plan {
 
         let is_raw = can.whole_values && options.raw_metadata.is_some();
         let claim = claim::choose(options.claim, ttl.as_duration())?;
+        let passing = Passing::of(options);
         Ok(Self {
             request: Arc::new(request),
             is_raw,
             claim,
             token: None,
-            lease_options: LeaseOptions { renewal: options.renewal, policy },
+            lease_options: LeaseOptions { renewal: options.renewal, policy, passing },
         })
     }
 
@@ -132,15 +134,9 @@ impl Plan {
         let Self { request, lease_options, .. } = self;
         let info = &cell.info;
 
-        // A manual lease must start with its full TTL; see `QueueEntry::extend_claim`.
-        let both_renew = lease_options.renewal == Renew::Auto && info.renewal == Renew::Auto;
-        // Hold limits apply to a single holder.
-        let no_limits = Policy::default();
-        let neither_has_limits = lease_options.policy == no_limits && info.policy == no_limits;
-
-        request.ttl == cell.ttl()
-            && both_renew
-            && neither_has_limits
+        lease_options.passing == Passing::Lease
+            && info.is_passable
+            && request.ttl == cell.ttl()
             && request.retain == info.retain
             && request.metadata == info.metadata
             // Otherwise the lease would end with processes unrelated to the next holder.

@@ -27,7 +27,7 @@ pub(crate) async fn detach(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Res
 
     let ttl = cell.cut(cell.ttl());
     // The store may execute the request whatever happens here, so stop local hand-offs.
-    cell.local.set_private();
+    cell.local.end_passing();
     // A renewal after the exchange would report a false loss.
     cell.stop_renewing();
 
@@ -172,6 +172,7 @@ pub(crate) async fn adopt(
         failovers: context.failovers.clone(),
         policy: Policy::default(),
         mode: Mode::Exclusive,
+        is_passable: false,
     };
     let granted = Granted {
         ttl,

@@ -100,6 +100,9 @@ impl Guard {
     /// This never shortens a lease or restores a lost one. It waits for a slow reply until half of
     /// the remaining validity has passed, but for between one and five request timeouts.
     ///
+    /// If `ttl` differs from the lease's TTL, the next waiter in this process gets the lock through
+    /// the store instead of inheriting the lease.
+    ///
     /// # Errors
     ///
     /// - `Config` if `ttl` is out of range. No request is sent.
@@ -129,6 +132,12 @@ impl Guard {
         let named = |error: Error| error.with_lock(self.names(), &context.display);
         let ttl = checked_ttl(context, ttl).map_err(named)?;
         self.check_live()?;
+
+        // A local waiter must not inherit more time than it asked for. A shorter TTL counts too,
+        // because the store keeps the earlier expiry.
+        if ttl != cell.ttl() {
+            cell.local.end_passing();
+        }
 
         let mut request = cell.renew_request();
         request.ttl = cell.cut(ttl);
@@ -318,17 +327,18 @@ impl Guard {
     /// After this call, the lease is no longer handed directly to other waiters in this process.
     #[must_use]
     pub fn token(&self) -> Token {
-        self.cell.local.set_private();
+        self.cell.local.end_passing();
         self.cell.info.token
     }
 
     /// Returns a ticket for this lease, which stays under the guard's control.
     ///
     /// Like [`Guard::token`], it lets another process renew and release the lock, here through
-    /// [`Client::ticket_lease`](crate::Client::ticket_lease).
+    /// [`Client::ticket_lease`](crate::Client::ticket_lease). To have the ticket
+    /// [adopted](crate::Client::adopt), get it from [`Guard::detach`] instead.
     #[must_use]
     pub fn ticket(&self) -> Ticket {
-        self.cell.local.set_private();
+        self.cell.local.end_passing();
         self.cell.ticket(self.cell.ttl())
     }
 

@@ -79,7 +79,7 @@ impl Guard {
         lease.ttl = checked_ttl(context, ttl)?;
 
         // A local waiter must not inherit a lease that may yet be shortened.
-        cell.local.set_private();
+        cell.local.end_passing();
         cell.begin_shortening(lease.ttl);
         context.keeper.reschedule(cell);
 

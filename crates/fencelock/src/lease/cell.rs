@@ -50,6 +50,8 @@ pub(crate) struct LeaseCell {
     pub(crate) work: Work,
     /// Whether a write lock has become a read lock.
     pub(crate) downgraded: AtomicBool,
+    /// Whether the store has replaced the fencing token with that of a cross-slot set.
+    pub(crate) raised: AtomicBool,
     /// The published deadline. A reader that finds it in the past resets it to [`Moment::START`],
     /// after which no renewal can move it.
     pub(super) deadline: AtomicU64,
@@ -78,6 +80,8 @@ pub(super) struct Tracked {
     pub(super) is_detaching: bool,
     /// The latest possible expiry in the store, including unanswered renewals.
     pub(super) store_end: Moment,
+    /// The longest TTL that the acquire or any renewal has asked for.
+    pub(super) longest_ttl: Ttl,
     /// The total of clock steps since the grant, and when the request that revealed the last one
     /// was sent.
     pub(super) stepped: Option<(Duration, Moment)>,
@@ -131,6 +135,7 @@ impl LeaseCell {
             granted,
             work: Work::new(),
             downgraded: AtomicBool::new(false),
+            raised: AtomicBool::new(false),
             deadline: AtomicU64::new(lease.deadline().as_nanos()),
             state: AtomicU8::new(encode(lease.state())),
             lease: Mutex::new(Tracked {
@@ -140,6 +145,7 @@ impl LeaseCell {
                 renewal_error: None,
                 is_detaching: false,
                 store_end,
+                longest_ttl: ttl,
                 stepped: None,
                 shortenings: Shortenings::default(),
             }),

@@ -29,6 +29,8 @@ pub(crate) struct LeaseInfo {
     pub(crate) stray: Option<StrayCopies>,
     pub(crate) policy: Policy,
     pub(crate) mode: Mode,
+    /// Whether the options of the call that acquired it allow a pass to a local waiter.
+    pub(crate) is_passable: bool,
     /// The failovers of its store.
     pub(crate) failovers: Option<Arc<Failovers>>,
 }

@@ -62,7 +62,7 @@ pub(crate) struct LocalPass {
     generation: AtomicU64,
     contended: AtomicBool,
     revoked: AtomicBool,
-    private: AtomicBool,
+    passing_ended: AtomicBool,
     /// The current holder's meter.
     pub(crate) meter: MeterCell,
     state: Mutex<State>,
@@ -103,7 +103,7 @@ impl LocalPass {
             generation: AtomicU64::new(0),
             contended: AtomicBool::new(grant.contended),
             revoked: AtomicBool::new(false),
-            private: AtomicBool::new(false),
+            passing_ended: AtomicBool::new(false),
             meter: MeterCell::new(),
             state: Mutex::new(state),
         }
@@ -149,14 +149,20 @@ impl LocalPass {
         self.revoked.load(Ordering::Acquire)
     }
 
-    /// Disables passes, for example because the token was exposed and could end the lease.
-    pub(crate) fn set_private(&self) {
-        self.private.store(true, Ordering::Release);
+    /// Makes the current holder the last one.
+    ///
+    /// Call this before the lease token is exposed, and before a request is sent that changes the
+    /// lease's mode, tokens or TTL. The store may execute a request that fails or is cancelled.
+    pub(crate) fn end_passing(&self) {
+        self.passing_ended.store(true, Ordering::Release);
     }
 
-    /// Starts the next tenure if the limits allow it.
-    pub(crate) fn pass(&self, now: Moment, ttl: Ttl) -> Option<Tenure> {
-        let ended = self.private.load(Ordering::Acquire) || self.is_revoked();
+    pub(super) fn has_passing_ended(&self) -> bool {
+        self.passing_ended.load(Ordering::Acquire) || self.is_revoked()
+    }
+
+    /// Starts the next tenure if the turn and the range of fencing tokens allow it.
+    pub(super) fn pass(&self, now: Moment, ttl: Ttl) -> Option<Tenure> {
         let mut state = self.state();
 
         let turn = now.saturating_since(state.turn_began);
@@ -166,7 +172,7 @@ impl LocalPass {
         } else {
             turn < half_ttl
         };
-        if ended || !has_turn_left {
+        if !has_turn_left {
             return None;
         }
 

@@ -187,6 +187,7 @@ impl LeaseCell {
     fn prolonged(&self, tracked: &mut Tracked, ttl: Ttl, by: Moment) {
         let end = store_end(self.drift, ttl.as_duration(), by);
         tracked.store_end = tracked.store_end.max(end);
+        tracked.longest_ttl = tracked.longest_ttl.max(ttl);
     }
 
     /// Records the reply to a renewal for `ttl`, which says that the lease has `left` to run.

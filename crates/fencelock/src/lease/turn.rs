@@ -1,11 +1,14 @@
 //! Connects a lease to the local queue of tasks that wait for it.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use fencelock_core::{LeaseState, min_validity};
 use fencelock_store::rt::IgnorePoison;
 
-use super::{cell::LeaseCell, local_pass::Tenure};
+use super::{
+    cell::{LeaseCell, Tracked},
+    local_pass::Tenure,
+};
 
 /// A lease's position at the head of its local queue. `acquire` implements it.
 pub(crate) trait LocalQueue: Send + Sync {
@@ -50,6 +53,9 @@ impl LeaseCell {
 
     /// Ends the current tenure and starts one with the next fencing token, if a pass is
     /// allowed.
+    ///
+    /// The next holder does not ask the store, so the lease there must be as it was granted. Every
+    /// operation that changes it therefore ends passing before it sends its request.
     pub(crate) fn pass(&self) -> Option<Tenure> {
         let tracked = self.tracked();
         let now = self.clock.now();
@@ -58,11 +64,25 @@ impl LeaseCell {
         let fit = lease.state() == LeaseState::Held
             && self.unconfirmed_since(lease).is_none()
             && now.saturating_add(min_validity(lease.ttl())) < lease.deadline();
-        if !fit || self.is_forked() {
+        if !fit || self.is_forked() || self.local.has_passing_ended() {
+            return None;
+        }
+
+        // This runs in a guard's destructor, so a release build refuses instead of panicking.
+        let is_safe = self.info.is_passable && self.is_as_granted(&tracked);
+        debug_assert!(is_safe, "only an unchanged lease of a plain mutex may be passed");
+        if !is_safe {
             return None;
         }
 
         // The lease stays locked, so a loss or release cannot interleave.
         self.local.pass(now, lease.ttl())
+    }
+
+    /// Returns `true` if the lease is exclusive, has its own fencing tokens and ends within its TTL.
+    fn is_as_granted(&self, tracked: &Tracked) -> bool {
+        self.mode().is_exclusive()
+            && !self.raised.load(Ordering::Relaxed)
+            && tracked.longest_ttl <= tracked.lease.ttl()
     }
 }

@@ -26,7 +26,7 @@ use crate::{
     acquire::Attempt,
     engine::Context,
     guard::{Guard, GuardSet, scope},
-    types::{Error, ErrorKind, Order},
+    types::{Error, ErrorKind},
 };
 
 impl Mutex {
@@ -212,11 +212,6 @@ impl AcrossSlots {
     fn part(&self, names: Names) -> Mutex {
         let mut part = self.mutex.clone();
         part.options.names = Ok(names);
-
-        // A local hand-off would separate this lease from the other parts.
-        if part.options.order == Order::Turns {
-            part.options.order = Order::OwnLease;
-        }
         part
     }
 

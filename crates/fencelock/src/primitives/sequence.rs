@@ -71,7 +71,8 @@ pub(super) fn end_of(start: Moment, wait: Option<Wait>) -> Moment {
 /// Makes one attempt to acquire each part.
 pub(super) async fn try_lock_all(parts: Vec<Mutex>) -> Result<Attempt<GuardSet>, Error> {
     let mut taken = GuardSet::default();
-    for part in parts {
+    for mut part in parts {
+        part.options.is_part = true;
         match part.try_lock().await? {
             Attempt::Granted(guard) => taken.push(guard),
             Attempt::Busy(busy) => {

@@ -50,8 +50,6 @@ pub(crate) enum Order {
     /// First come, first served inside a process; processes take turns.
     #[default]
     Turns,
-    /// Like `Turns`, but each task gets its own lease from the store.
-    OwnLease,
     /// First come, first served among all.
     Strict,
     /// No order.

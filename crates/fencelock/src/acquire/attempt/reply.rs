@@ -9,7 +9,7 @@ use fencelock_store::{Reply, StoreError, StoreErrorKind};
 
 use super::PendingAcquire;
 use crate::{
-    acquire::result::AttemptResult,
+    acquire::{passing::Passing, result::AttemptResult},
     engine::Response,
     guard::Guard,
     lease::{Granted, LeaseCell, LeaseInfo, StrayCopies},
@@ -225,6 +225,7 @@ impl PendingAcquire {
             failovers: self.context.failovers.clone(),
             policy: self.lease_options.policy,
             mode: request.mode.clone(),
+            is_passable: self.lease_options.passing == Passing::Lease,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Gives the parts of a cross-slot set one fencing token, by writing the highest to each of them.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use fencelock_core::{FencingToken, Moment, RaiseFenceRequest, Raised, Refusal};
 
@@ -69,6 +69,8 @@ async fn raise(
     let request = RaiseFenceRequest::new(guard.names().clone(), guard.cell().info.token, to);
     let mut failures = Failures::default();
 
+    guard.cell().local.end_passing();
+
     loop {
         guard.check_live()?;
 
@@ -76,7 +78,10 @@ async fn raise(
         let response = context.call(context.store.raise_fence(&request, by)).await;
 
         match response.result.map(|reply| reply.answer) {
-            Ok(Raised::Raised) => return Ok(None),
+            Ok(Raised::Raised) => {
+                guard.cell().raised.store(true, Ordering::Relaxed);
+                return Ok(None);
+            }
             Ok(Raised::Behind(record)) => return Ok(Some(record)),
             Ok(Raised::NotHeld(why)) => {
                 context.lose(guard.cell(), loss_reason(&why));

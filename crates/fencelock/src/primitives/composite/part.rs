@@ -42,13 +42,13 @@ impl Part {
     pub(super) fn mutexes(&self) -> Result<Vec<Mutex>, Error> {
         let options = &self.0.options;
         let names = options.names.clone().map_err(Error::config)?;
-        let mode = options.mode.clone().map_err(|what| Error::config(what).with_names(&names))?;
+        if let Err(what) = &options.mode {
+            return Err(Error::config(what.clone()).with_names(&names));
+        }
 
         let mut mutexes = Vec::with_capacity(names.len());
         for name in &names {
-            // A local hand-off would separate this lease from the other parts.
-            let mut mutex = self.0.in_mode(Ok(mode.clone()));
-            mutex.options.needs_sharing = options.needs_sharing;
+            let mut mutex = self.0.clone();
             mutex.options.names = Ok(Names::one(name.clone()));
             mutexes.push(mutex);
         }

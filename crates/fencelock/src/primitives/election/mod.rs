@@ -10,8 +10,7 @@
 //! is lock metadata, and its validity is the guard's. This module has no timers or state of its
 //! own.
 //!
-//! Campaigns use `strict_fifo`, so each candidate has its own entry in the store's queue. A
-//! hand-off within a process would change the leader without the store or any observer seeing it.
+//! Campaigns use `strict_fifo`, so each candidate has its own entry in the store's queue.
 
 mod lead;
 mod leadership;

@@ -140,6 +140,8 @@ async fn downgrade(guard: &Guard) -> Result<(), Error> {
     let request = DowngradeRequest::new(guard.name().clone(), guard.cell().info.token);
     let mut failures = Failures::default();
 
+    guard.cell().local.end_passing();
+
     loop {
         guard.check_live()?;
         let by = context.timeouts().repeatable(guard.deadline());

@@ -5,6 +5,7 @@ mod dialects;
 mod faults;
 mod local_queue;
 mod network;
+mod passing;
 mod polling;
 mod store_queue;
 mod token_ranges;
