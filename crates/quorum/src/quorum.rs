@@ -73,7 +73,7 @@ impl Quorum {
         policy: Policy,
     ) -> Self {
         debug_assert!(needed > stores.len() / 2, "two quorums share a node");
-        let can = capabilities(&stores, needed);
+        let can = capabilities(&stores, needed, max_ttl);
         let clock = common_clock(&stores);
 
         let nodes: Vec<_> =
@@ -298,7 +298,7 @@ fn common_clock(stores: &[Arc<dyn Store>]) -> Clock {
 
 /// Returns the capabilities common to all nodes, except those that need a single store: queues,
 /// bindings and store time. Wakeups need only a majority; see [`Listeners`].
-fn capabilities(stores: &[Arc<dyn Store>], needed: usize) -> Capabilities {
+fn capabilities(stores: &[Arc<dyn Store>], needed: usize, max_ttl: Ttl) -> Capabilities {
     let each = || stores.iter().map(|store| store.capabilities());
     let dialect = each().next().map_or("native", |can| can.dialect);
     let mut can = Capabilities::full(dialect);
@@ -323,6 +323,11 @@ fn capabilities(stores: &[Arc<dyn Store>], needed: usize) -> Capabilities {
     can.store_time = false;
     can.acknowledgement = each().map(|can| can.acknowledgement).max().unwrap_or_default();
     can.max_names = each().map(|can| can.max_names).min().unwrap_or(1);
+
+    // A node's restart guard can have a lower maximum, which matters if the majority needs it.
+    let is_accepted = |ttl: &Ttl| each().filter(|can| can.max_ttl >= *ttl).count() >= needed;
+    let of_majority = each().map(|can| can.max_ttl).filter(is_accepted).max();
+    can.max_ttl = of_majority.unwrap_or(max_ttl).min(max_ttl);
     can
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fencelock_core::Mode;
+use fencelock_core::{Mode, Ttl};
 
 /// The features that a store supports, as far as they are known before connecting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +45,8 @@ pub struct Capabilities {
     pub one_clock: bool,
     /// The maximum number of names in one atomic acquire.
     pub max_names: usize,
+    /// The longest TTL that a request may ask for. A quorum or a restart guard lowers it.
+    pub max_ttl: Ttl,
     /// An acquire can take over the holders named in
     /// [`replaces`](fencelock_core::AcquireRequest::replaces), which chosen tokens need.
     pub chosen_tokens: bool,
@@ -167,6 +169,7 @@ impl Capabilities {
             hints: Hints::None,
             one_clock: true,
             max_names: fencelock_core::Names::MAX,
+            max_ttl: Ttl::MAX,
             chosen_tokens: false,
             whole_values: false,
             conditional: false,

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod capture;
+mod long_min_hold;
 mod long_wait;
 mod metric_docs;
 mod metric_values;
