@@ -107,7 +107,7 @@ impl Held {
     /// Makes the release ignore `min_hold`, for a binding whose work failed or never started.
     #[doc(hidden)]
     pub fn waive_min_hold(&self) {
-        self.cell.limits.set_min_hold_enabled(false);
+        self.cell.limits.waive_min_hold();
     }
 
     /// Works like [`Guard::detach`](crate::Guard::detach), for a binding whose work is suspended.

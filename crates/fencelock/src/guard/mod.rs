@@ -83,8 +83,7 @@ impl Guard {
         let tenure = cell.local.tenure();
         let guard = Self { context, cell, tenure };
         if guard.context.is_closed() {
-            // `close` ran before the registration, so it missed this lease. No work has begun.
-            guard.cell.limits.set_min_hold_enabled(false);
+            // `close` ran before the registration, so it missed this lease.
             guard.context.lose(&guard.cell, LossReason::Closed);
         }
         Ok(guard)
@@ -240,7 +239,7 @@ impl Guard {
     ///
     /// Same as [`Guard::release`].
     pub async fn release_now(self) -> Released {
-        self.cell.limits.set_min_hold_enabled(false);
+        self.cell.limits.waive_min_hold();
         release::release(self).await
     }
 

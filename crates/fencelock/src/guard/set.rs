@@ -27,8 +27,6 @@ impl GuardSet {
     const ROLL_BACK_LIMIT: Duration = Duration::from_millis(250);
 
     pub(crate) fn push(&mut self, guard: Guard) {
-        // `min_hold` does not apply until the caller has the lock.
-        guard.cell().limits.set_min_hold_enabled(false);
         self.0.push(guard);
     }
 
@@ -42,15 +40,20 @@ impl GuardSet {
             guard.check_live()?;
         }
 
-        self.set_min_hold_enabled(true);
+        for guard in &self.0 {
+            // The parts may be in stores with different clocks.
+            let now = guard.context().clock.now();
+            guard.cell().limits.apply_min_hold_from(now);
+        }
+
         // The grant counts as the first report, also for the parts that were acquired long before.
         self.report_progress();
         Ok(())
     }
 
-    pub(crate) fn set_min_hold_enabled(&self, is_enabled: bool) {
+    pub(crate) fn waive_min_hold(&self) {
         for guard in &self.0 {
-            guard.cell().limits.set_min_hold_enabled(is_enabled);
+            guard.cell().limits.waive_min_hold();
         }
     }
 

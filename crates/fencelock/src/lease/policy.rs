@@ -7,7 +7,8 @@
 //! ```
 //!
 //! A lease released before `min_hold` stays in the store for the remaining time, marked as
-//! unattended.
+//! unattended. The minimum applies only once a caller has received the grant, because no work can
+//! have been done before that.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -29,7 +30,11 @@ pub(crate) struct Policy {
 /// A policy resolved to deadlines, and the holder's progress reports.
 #[derive(Debug)]
 pub(crate) struct HoldLimits {
-    min_hold_end: Moment,
+    min_hold: Duration,
+    /// When the client learned of the grant.
+    answered: Moment,
+    /// The end of `min_hold` in nanoseconds, or `START` while it does not apply.
+    min_hold_end: AtomicU64,
     /// Validity never goes beyond this.
     pub(crate) limit: Moment,
     progress_within: Option<Duration>,
@@ -39,39 +44,51 @@ pub(crate) struct HoldLimits {
     stalled: AtomicBool,
     /// Whether a subscription has been requested for this lease.
     listens: AtomicBool,
-    /// Whether `min_hold` applies.
-    kept: AtomicBool,
 }
 
 impl HoldLimits {
     /// The grant happened between `since` and `answered`, so `max_hold` counts from the former and
     /// `min_hold` from the latter.
     pub(crate) fn new(policy: Policy, since: Moment, answered: Moment) -> Self {
-        let min_hold_end = match policy.min_hold {
-            Duration::ZERO => Moment::START,
-            min_hold => answered.saturating_add(min_hold),
-        };
-
         Self {
-            min_hold_end,
+            min_hold: policy.min_hold,
+            answered,
+            min_hold_end: AtomicU64::new(Moment::START.as_nanos()),
             limit: policy.max_hold.map_or(Moment::NEVER, |most| since.saturating_add(most)),
             progress_within: policy.progress_within,
             unattended: policy.unattended,
             reported: AtomicU64::new(answered.as_nanos()),
             stalled: AtomicBool::new(false),
             listens: AtomicBool::new(false),
-            kept: AtomicBool::new(true),
         }
     }
 
     /// Returns the end of `min_hold`, or `START` if it does not apply.
     pub(crate) fn min_hold_end(&self) -> Moment {
-        if self.kept.load(Ordering::Acquire) { self.min_hold_end } else { Moment::START }
+        Moment::from_nanos(self.min_hold_end.load(Ordering::Acquire))
     }
 
-    /// Sets whether a release honours `min_hold`.
-    pub(crate) fn set_min_hold_enabled(&self, kept: bool) {
-        self.kept.store(kept, Ordering::Release);
+    /// Makes a release honour `min_hold`. Call this when the caller receives the grant.
+    pub(crate) fn apply_min_hold(&self) {
+        self.apply_min_hold_from(self.answered);
+    }
+
+    /// Works like [`HoldLimits::apply_min_hold`] for a hold that starts after the lease's grant.
+    pub(crate) fn apply_min_hold_from(&self, start: Moment) {
+        if self.min_hold.is_zero() {
+            return;
+        }
+
+        // The later start must not keep the lock beyond `max_hold`.
+        let from_start = start.saturating_add(self.min_hold).min(self.limit);
+        let from_grant = self.answered.saturating_add(self.min_hold);
+        let end = from_start.max(from_grant);
+        self.min_hold_end.store(end.as_nanos(), Ordering::Release);
+    }
+
+    /// Makes a release ignore `min_hold`.
+    pub(crate) fn waive_min_hold(&self) {
+        self.min_hold_end.store(Moment::START.as_nanos(), Ordering::Release);
     }
 
     /// Records progress. Returns `true` if renewal had stalled and the keeper must be woken.
@@ -165,10 +182,12 @@ mod tests {
         let policy =
             Policy { min_hold: millis(50), max_hold: Some(millis(90)), ..Policy::default() };
         let limits = HoldLimits::new(policy, at(100), at(107));
+        limits.apply_min_hold();
         assert_eq!((limits.min_hold_end(), limits.limit), (at(157), at(190)));
-        limits.set_min_hold_enabled(false);
+        limits.waive_min_hold();
         assert_eq!(limits.min_hold_end(), Moment::START);
         let limits = HoldLimits::new(Policy::default(), at(100), at(107));
+        limits.apply_min_hold();
         assert_eq!((limits.min_hold_end(), limits.limit), (Moment::START, Moment::NEVER));
     }
 

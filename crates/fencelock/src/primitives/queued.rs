@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::Mutex;
 use crate::{
-    acquire::{AcquireTrace, Plan, QueueEntry, WaitState},
+    acquire::{AcquireTrace, Plan, QueueEntry, WaitState, deliver},
     engine::Context,
     guard::{Guard, scope},
     types::{Error, ErrorKind, Position},
@@ -13,7 +13,7 @@ use crate::{
 /// An entry in the store's wait queue, created by [`Mutex::enqueue`].
 ///
 /// Unlike a `lock()` future recreated in a `select!` loop, it keeps its position between waits.
-/// Dropping it leaves the queue and releases any grant.
+/// Dropping it leaves the queue and releases any grant, despite [`Mutex::min_hold`].
 ///
 /// Await [`Queued::granted`] at least every 15 s to keep the entry alive: every second when barging,
 /// and every 500 ms while subscribing fails. A grant passes to the next waiter unless that
@@ -77,10 +77,16 @@ impl<G> Queued<G> {
     /// This method is cancel safe. The entry keeps its position, and a grant that has arrived stays
     /// available for the claim period.
     pub async fn granted(&mut self) -> Result<G, Error> {
+        let guard = self.wait_for_grant().await?;
+        let guard = deliver(guard, &self.mutex.options);
+        Ok((self.wrap)(guard))
+    }
+
+    async fn wait_for_grant(&mut self) -> Result<Guard, Error> {
         if let Some(guard) = self.granted.take() {
             guard.context().check_open()?;
             guard.check_live()?;
-            return Ok((self.wrap)(guard));
+            return Ok(guard);
         }
 
         let span = self.trace.span();
@@ -91,7 +97,7 @@ impl<G> Queued<G> {
 
         // An expired wait keeps its entry, so only a grant ends the trace.
         let granted = self.plan.accept(guard);
-        self.trace.waited(granted).map(&self.wrap)
+        self.trace.waited(granted)
     }
 
     /// Returns the last known queue position, or `None` once the lock is granted.

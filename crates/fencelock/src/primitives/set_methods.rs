@@ -109,7 +109,7 @@ macro_rules! set_guard_methods {
             ///
             /// Same as [`release`](Self::release).
             pub async fn release_now(self) -> crate::guard::Released {
-                self.taken.set_min_hold_enabled(false);
+                self.taken.waive_min_hold();
                 self.taken.release().await
             }
         }

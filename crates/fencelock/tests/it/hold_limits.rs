@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use fencelock::{
-    LossReason, Released,
+    ErrorKind, LossReason, Released,
     config::Renew,
     store::{StoreErrorKind, core::Inspection},
     sync::LeaseState,
@@ -147,6 +147,72 @@ async fn cancelled_attempt_ignores_min_hold() {
     assert!(poll_once(mutex.try_lock()).is_none());
     assert_eq!(sim.faulty.calls(Operation::Acquire), 1, "the request was executed");
     until("the lock is released", || !sim.is_held("job") && sim.keeper_counts() == (0, 0)).await;
+}
+
+#[tokio::test]
+async fn dropped_queue_entry_releases_its_grant_despite_min_hold() {
+    let sim = Simulation::connected().await;
+    let client = &sim.client;
+    drop(client.mutex("mutex").min_hold(secs(60)).enqueue().await.unwrap());
+    drop(client.rwlock("read").min_hold(secs(60)).enqueue_read().await.unwrap());
+    drop(client.rwlock("write").min_hold(secs(60)).enqueue_write().await.unwrap());
+    drop(client.semaphore("permit", 2).min_hold(secs(60)).enqueue_many(1).await.unwrap());
+    drop(client.reentrant("owned", "me").min_hold(secs(60)).enqueue().await.unwrap());
+
+    until("nothing is pending", || sim.keeper_counts() == (0, 0)).await;
+    for name in ["mutex", "read", "write", "permit", "owned"] {
+        assert!(!sim.is_held(name), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn close_releases_an_unreceived_grant_despite_min_hold() {
+    let sim = Simulation::connected().await;
+    let _queued = sim.mutex("job").min_hold(secs(60)).enqueue().await.unwrap();
+    sim.client.clone().close().await;
+    assert!(!sim.is_held("job"));
+}
+
+#[tokio::test]
+async fn grant_below_the_floor_is_released_despite_min_hold() {
+    let sim = Simulation::connected().await;
+    let mutex = sim.client.reentrant("job", "me");
+    let outer = mutex.lock().await.unwrap();
+    let floor = outer.fencing_token().unwrap().next().unwrap();
+
+    let error = mutex.floor(floor).min_hold(secs(60)).lock().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::FenceAhead);
+    outer.release().await;
+
+    until("nothing is pending", || sim.keeper_counts() == (0, 0)).await;
+    assert!(!sim.is_held("job"));
+}
+
+#[tokio::test]
+async fn min_hold_applies_to_a_grant_received_from_a_queue_entry() {
+    for is_busy in [false, true] {
+        let sim = Simulation::connected().await;
+        let earlier = take(sim.mutex(if is_busy { "job" } else { "other" })).await;
+        let mut queued = sim.mutex("job").min_hold(secs(60)).enqueue().await.unwrap();
+        earlier.release().await;
+
+        within(queued.granted()).await.unwrap().release().await;
+        assert_eq!(sim.ttl_left("job"), secs(60));
+    }
+}
+
+#[tokio::test]
+async fn quorum_keeps_a_lock_for_min_hold_or_its_maximum_ttl() {
+    for (min_hold, kept) in [(50, 50), (60, 60), (61, 60), (3_600, 60)] {
+        let sim = Simulation::quorum(3);
+        let mutex = |name| sim.mutex(name).ttl(secs(2)).min_hold(secs(min_hold));
+        assert_eq!(take(mutex("released")).await.release().await, Released::Held);
+        drop(take(mutex("dropped")).await);
+
+        for name in ["released", "dropped"] {
+            until("the lease is extended", || sim.ttl_left(name) == secs(kept)).await;
+        }
+    }
 }
 
 #[tokio::test]

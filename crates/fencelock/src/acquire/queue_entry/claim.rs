@@ -28,9 +28,6 @@ impl Claim {
             return Ok(());
         }
 
-        // `min_hold` does not apply until the caller has the lock.
-        self.guard.cell().limits.set_min_hold_enabled(false);
-
         let cutoff = {
             let timeouts = context.timeouts();
             wait.deadline.note_delay_past_limit(&timeouts);
@@ -61,7 +58,6 @@ impl Claim {
     }
 
     pub(super) fn into_guard(self) -> Guard {
-        self.guard.cell().limits.set_min_hold_enabled(true);
         self.guard
     }
 }

@@ -193,6 +193,56 @@ macro_rules! tests {
                 }
             }
 
+            /// Waits 20 s for the second part, and releases both at once.
+            async fn release_after_a_slow_grant(client: &Client, mutex: Mutex) {
+                let earlier = take(client.mutex("b")).await;
+                let earlier_work = async {
+                    sleep(secs(20)).await;
+                    earlier.release().await;
+                };
+
+                let lock = lock!(client, mutex);
+                let (guard, ()) = tokio::join!(lock.lock(), earlier_work);
+                assert_eq!(guard.unwrap().release().await, Released::Held);
+            }
+
+            #[tokio::test(start_paused = true)]
+            async fn min_hold_counts_from_the_grant_of_the_whole() {
+                let client = client();
+                release_after_a_slow_grant(&client, client.mutexes(NAMES).min_hold(secs(10))).await;
+
+                sleep(millis(9_900)).await;
+                assert!(!is_free(&client, "a").await && !is_free(&client, "b").await);
+                sleep(millis(200)).await;
+                assert!(is_free(&client, "a").await && is_free(&client, "b").await);
+            }
+
+            #[tokio::test(start_paused = true)]
+            async fn min_hold_of_a_part_ends_with_its_max_hold() {
+                let client = client();
+                let mutex = client.mutexes(NAMES).min_hold(secs(10)).max_hold(secs(25));
+                release_after_a_slow_grant(&client, mutex).await;
+
+                sleep(millis(4_900)).await;
+                assert!(!is_free(&client, "a").await);
+                sleep(millis(200)).await;
+                assert!(is_free(&client, "a").await && !is_free(&client, "b").await);
+            }
+
+            #[tokio::test(start_paused = true)]
+            async fn incomplete_lock_is_released_despite_min_hold() {
+                let client = client();
+                let lock = lock!(client, client.mutexes(NAMES).min_hold(secs(60)));
+                let _earlier = take(client.mutex("b")).await;
+
+                assert!(lock.try_lock().await.unwrap().granted().is_none());
+                assert!(is_free(&client, "a").await);
+
+                assert!(timeout(secs(1), lock.lock()).await.is_err());
+                sleep(secs(1)).await;
+                assert!(is_free(&client, "a").await);
+            }
+
             #[test]
             fn blocking_guard_and_view_see_a_revocation() {
                 let client = blocking::Client::new(client()).unwrap();
