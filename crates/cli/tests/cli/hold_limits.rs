@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{group_members, stop_between_transactions};
 use fencelock_testkit::{RedisServer, eventually};
 
-use crate::support::{Finished, Fixture, LIMIT, finish};
+use crate::support::{Finished, Fixture, LIMIT, finish, wait_for_stderr};
 
 /// Returns a Redis server, and fixtures for SQLite and the native and plain dialects.
 fn fixtures() -> (RedisServer, Vec<Fixture>) {
@@ -120,6 +120,27 @@ fn max_hold_sends_term_and_exits_79() {
             "the lock was released"
         );
     }
+}
+
+/// The unit tests of `runner::lease` check the exact schedule on a manual clock.
+#[test]
+fn max_hold_allows_a_clean_up_after_an_ignored_outage() {
+    let server = RedisServer::start();
+    let fixture = Fixture::on(&server);
+    let script = "trap 'sleep 0.5; echo cleaned > log; exit' TERM; echo inside; \
+                  while :; do sleep 0.1; done";
+    let flags = ["--ttl=12s", "--grace=5s", "--max-hold=16s", "--on-lost=ignore"];
+    let mut run =
+        fixture.start([&["run", "job"][..], &flags, &["--", "sh", "-c", script]].concat());
+    run.wait_for_stdout(LIMIT, "inside");
+
+    server.freeze();
+    wait_for_stderr(&mut run, "cannot renew");
+    server.resume();
+
+    let ended = finish(&mut run);
+    assert_eq!(ended.code, 79, "{ended:?}");
+    assert_eq!(fixture.read("log"), "cleaned\n", "{ended:?}");
 }
 
 #[test]

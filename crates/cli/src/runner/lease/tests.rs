@@ -39,6 +39,13 @@ impl Schedule<'_> {
         assert_eq!(self.stop_at(term_at).await, Some(Stop { reason, kill_at }));
     }
 
+    /// Lets the renewal become overdue, and then succeed. Returns the stop request in between.
+    async fn survive_outage(&mut self) -> Option<Stop> {
+        let stop = self.stop_at(self.before_end(2_600)).await;
+        self.lease.guard.renew(self.lease.timing.ttl).await.expect("a valid lease");
+        stop
+    }
+
     fn before_end(&self, ms: u64) -> Moment {
         self.lease.guard.deadline().saturating_sub(Duration::from_millis(ms))
     }
@@ -111,6 +118,73 @@ async fn max_hold_stops_the_command_even_if_a_loss_is_ignored() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn max_hold_keeps_its_grace_after_ignored_outages() {
+    for (max_hold, outages) in [("50s", 1), ("80s", 2)] {
+        with_schedule(&[(Key::MaxHold, max_hold), (Key::OnLost, "ignore")], async |it| {
+            for _ in 0..outages {
+                assert_eq!(it.survive_outage().await, None);
+            }
+
+            it.assert_stops(StopReason::MaxHold, 2_600, 600).await;
+            assert!(!it.lease.lost.get());
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn max_hold_keeps_its_grace_during_an_ignored_outage() {
+    for survives in [true, false] {
+        with_schedule(&[(Key::MaxHold, "31s"), (Key::OnLost, "ignore")], async |it| {
+            let end = it.lease.guard.max_hold_end().expect("a limit");
+            let term_at = it.lease.timing.term_at(end);
+            let kill_at = Some(it.lease.instant(it.lease.timing.kill_at(end)));
+            let stop = Some(Stop { reason: StopReason::MaxHold, kill_at });
+
+            assert_eq!(it.stop_at(term_at.saturating_sub(TICK)).await, None);
+            assert_eq!(it.stop_at(term_at).await, stop);
+
+            if survives {
+                it.lease.guard.renew(it.lease.timing.ttl).await.expect("a valid lease");
+            }
+            assert_eq!(it.stop_at(end).await, stop);
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn ignored_outages_stop_nothing_without_max_hold() {
+    with_schedule(&[(Key::OnLost, "ignore")], async |it| {
+        assert_eq!(it.survive_outage().await, None);
+        assert_eq!(it.survive_outage().await, None);
+        assert_eq!(it.stop_at(it.before_end(0)).await, None);
+        assert_eq!(it.watchdog(), None);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn max_hold_does_not_apply_after_an_ignored_loss() {
+    with_schedule(&[(Key::MaxHold, "50s"), (Key::OnLost, "ignore")], async |it| {
+        let end = it.lease.guard.max_hold_end().expect("a limit");
+        assert_eq!(it.stop_at(it.before_end(2_600)).await, None);
+        assert_eq!(it.stop_at(end).await, None);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn max_hold_does_not_replace_the_stop_for_an_outage() {
+    with_schedule(&[(Key::MaxHold, "31s")], async |it| {
+        let stop = it.survive_outage().await;
+        assert_eq!(stop.map(|stop| stop.reason), Some(StopReason::Lost));
+        assert_eq!(it.stop_at(it.before_end(2_600)).await, stop);
+    })
+    .await;
 }
 
 #[tokio::test]
