@@ -102,6 +102,15 @@ impl AnyGuard {
         names.iter().map(record).collect()
     }
 
+    /// Keeps the other names after the loss of one, until the release or the end of the lease.
+    pub(crate) fn defer_release_on_loss(&self) {
+        match self {
+            AnyGuard::Exclusive(guard) => guard.defer_release_on_loss(),
+            // `mode_of` allows these only one name.
+            AnyGuard::Shared(_) | AnyGuard::Permits(_) => {}
+        }
+    }
+
     pub(crate) async fn renew(&self, ttl: Duration) -> Result<(), Error> {
         each!(self, guard => guard.renew(ttl).await)
     }

@@ -1,6 +1,7 @@
 //! Tests losing a lock while its command runs.
 
 mod kill_deadline;
+mod other_names;
 
 use std::time::{Duration, Instant};
 

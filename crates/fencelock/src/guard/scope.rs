@@ -123,6 +123,13 @@ impl Guard {
     ) -> Result<Fut::Output, Error> {
         run(self, work).await
     }
+
+    /// Keeps what remains of a lost lease until this guard is released or dropped, as scoped work
+    /// does, for a caller that stops its work itself. Check validity after this call.
+    #[doc(hidden)]
+    pub fn defer_release_on_loss(&self) {
+        self.cell.work.begin();
+    }
 }
 
 /// Releases the lock after scoped work, failing if it was lost.
