@@ -74,6 +74,27 @@ def test_quorum_survives_the_loss_of_one_server(name: str) -> None:
             assert held.validity_left > 1000
 
 
+@pytest.mark.parametrize("min_hold", [1800, 7200])
+def test_quorum_keeps_min_hold_up_to_its_maximum_ttl(
+    name: str, caplog: pytest.LogCaptureFixture, min_hold: int
+) -> None:
+    max_ttl = 3600
+    with ExitStack() as stack:
+        urls = [f"{stack.enter_context(redis_server()).url}?socket_timeout=5" for _ in range(3)]
+        run([COMMAND_LINE, "init", "--max-ttl", "1h"], env={"FENCELOCK_STORE": " ".join(urls)})
+        locks = stack.enter_context(fencelock.connect(urls, max_ttl=max_ttl))
+        job = locks.locked(name, if_busy="skip", min_hold=min_hold)(lambda: "ran")
+
+        assert [job(), job()] == ["ran", None]
+
+        # The slowest server may still have the lease's original TTL.
+        kept = pytest.approx(min(min_hold, max_ttl), abs=LIMIT)
+        eventually(lambda: locks.inspect(name).remaining == kept)
+
+    has_warned = "min_hold exceeds the store's maximum TTL" in caplog.text
+    assert has_warned == (min_hold > max_ttl)
+
+
 def dialects() -> list[str]:
     """Reads the dialects from the error message that lists them."""
     with pytest.raises(ValueError, match="native") as unknown:
