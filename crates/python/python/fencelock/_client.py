@@ -173,7 +173,8 @@ class Client(_native.Client):
                 a burst of calls or while the SQLite file is briefly busy. `wait=0` gets a whole
                 request timeout instead. A wait of 100 ms or more must itself cover connecting.
             min_hold: Keeps the lock for this long after the grant, even if it is released sooner.
-                The maximum is 24 h. A killed holder's lock still expires with its TTL.
+                The maximum is 24 h. A killed holder's lock still expires with its TTL. On a quorum,
+                the time that is left at the release is limited to `max_ttl`, with a warning.
             min_hold_on_error: If `False`, a `with` block that raises an exception releases the
                 lock at once despite `min_hold`, so that a retry can run.
             max_hold: Ends the lock this long after the grant, even if the holder has hung.
@@ -182,7 +183,8 @@ class Client(_native.Client):
                 report is overdue, and resumes if one arrives while there is still time for a
                 renewal, so a report just before the lock expires is too late. Otherwise the lock
                 is lost with the reason `no_progress`, at most this long plus the TTL after the
-                last report. Choose a time that covers the work's slowest step.
+                last report. Choose a time that covers the work's slowest step. `min_hold` can still
+                apply after that loss, and keep others out until it ends.
             metadata: Text that describes the holder, which `inspect` returns.
             floor: The highest fencing token that the resource has seen. The grant's token is
                 higher, even on a store that is new or has lost its data.
