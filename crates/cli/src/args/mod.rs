@@ -150,6 +150,8 @@ pub(crate) struct Run {
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) min_hold: Option<String>,
     /// Stop the command by this time (exit code 79)
+    ///
+    /// Under --on-lost ignore, this no longer applies once the lock is lost.
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) max_hold: Option<String>,
     /// Write the outcome to FILE as JSON

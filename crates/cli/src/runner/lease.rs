@@ -42,17 +42,6 @@ pub(super) struct Lease<'a> {
     pub(super) lost: Cell<bool>,
 }
 
-/// What the timer for TERM counts back from.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum TermTimer {
-    /// The end of validity, which renewals postpone up to `--max-hold`.
-    Deadline,
-    /// The end of `--max-hold`, once an overdue renewal has been ignored. The renewal that reaches
-    /// this end may come too late to leave a grace period, so the timer does not wait for it.
-    MaxHold(Moment),
-    Off,
-}
-
 impl Lease<'_> {
     /// Follows the lease. Never returns; the caller drops the future when the command ends.
     pub(super) async fn follow(&self) {
@@ -71,7 +60,7 @@ impl Lease<'_> {
             return deadline;
         }
 
-        let mut timer = TermTimer::Deadline;
+        let mut term_at_reached = false;
         let mut revoke_seen = false;
 
         // Avoid the cost of subscribing for a short command.
@@ -82,8 +71,7 @@ impl Lease<'_> {
         tokio::pin!(revoked);
 
         loop {
-            let end = if let TermTimer::MaxHold(end) = timer { end } else { deadline };
-            let term_at = self.timing.term_at(end);
+            let term_at = self.timing.term_at(deadline);
             tokio::select! {
                 biased;
                 changed = self.guard.deadline_changed(deadline) => {
@@ -91,42 +79,30 @@ impl Lease<'_> {
                     if is_lost {
                         return deadline;
                     }
+                    // The command outlives an overdue renewal only under `ignore`. It then needs
+                    // the timer again, for the grace period of `--max-hold`.
+                    if self.on_lost == OnLost::Ignore && changed > deadline {
+                        term_at_reached = false;
+                    }
+
                     deadline = changed;
                     self.renewed(deadline);
                 }
-                () = self.clock.sleep_until(term_at), if timer != TermTimer::Off => {
-                    timer = self.term_due(timer, deadline);
+                () = self.clock.sleep_until(term_at), if !term_at_reached => {
+                    term_at_reached = true;
+                    let max_hold_end = self.guard.max_hold_end();
+                    let is_last_lease = max_hold_end.is_some_and(|end| deadline >= end);
+                    if is_last_lease {
+                        self.max_hold_reached(deadline);
+                    } else {
+                        self.renewal_overdue(deadline);
+                    }
                 }
                 () = &mut revoked, if !revoke_seen => {
                     revoke_seen = true;
                     self.on_revoke();
                 }
             }
-        }
-    }
-
-    /// Handles the time for TERM, and returns the next timer.
-    fn term_due(&self, timer: TermTimer, deadline: Moment) -> TermTimer {
-        if let TermTimer::MaxHold(end) = timer {
-            // After a pause, this can run before the keeper reports the loss, which then decides.
-            if self.guard.is_valid() {
-                self.max_hold_reached(end);
-            }
-            return TermTimer::Off;
-        }
-
-        let max_hold_end = self.guard.max_hold_end();
-        let is_last_lease = max_hold_end.is_some_and(|end| deadline >= end);
-        if is_last_lease {
-            self.max_hold_reached(deadline);
-            return TermTimer::Off;
-        }
-
-        self.renewal_overdue(deadline);
-        match (self.on_lost, max_hold_end) {
-            (OnLost::Ignore, Some(end)) => TermTimer::MaxHold(end),
-            // Either the command is being stopped, or it has no time limit.
-            _ => TermTimer::Off,
         }
     }
 

@@ -136,21 +136,21 @@ async fn max_hold_keeps_its_grace_after_ignored_outages() {
 }
 
 #[tokio::test]
-async fn max_hold_keeps_its_grace_during_an_ignored_outage() {
+async fn max_hold_during_an_ignored_outage_applies_only_if_the_lease_survives() {
     for survives in [true, false] {
         with_schedule(&[(Key::MaxHold, "31s"), (Key::OnLost, "ignore")], async |it| {
             let end = it.lease.guard.max_hold_end().expect("a limit");
             let term_at = it.lease.timing.term_at(end);
-            let kill_at = Some(it.lease.instant(it.lease.timing.kill_at(end)));
-            let stop = Some(Stop { reason: StopReason::MaxHold, kill_at });
-
-            assert_eq!(it.stop_at(term_at.saturating_sub(TICK)).await, None);
-            assert_eq!(it.stop_at(term_at).await, stop);
+            assert_eq!(it.stop_at(term_at).await, None);
 
             if survives {
                 it.lease.guard.renew(it.lease.timing.ttl).await.expect("a valid lease");
+                let kill_at = Some(it.lease.instant(it.lease.timing.kill_at(end)));
+                let stop = Stop { reason: StopReason::MaxHold, kill_at };
+                assert_eq!(it.stop_at(term_at).await, Some(stop));
+            } else {
+                assert_eq!(it.stop_at(end).await, None);
             }
-            assert_eq!(it.stop_at(end).await, stop);
         })
         .await;
     }
