@@ -104,10 +104,11 @@ impl AnyGuard {
 
     /// Keeps the other names after the loss of one, until the release or the end of the lease.
     pub(crate) fn defer_release_on_loss(&self) {
-        match self {
-            AnyGuard::Exclusive(guard) => guard.defer_release_on_loss(),
-            // `mode_of` allows these only one name.
-            AnyGuard::Shared(_) | AnyGuard::Permits(_) => {}
+        // Only a mutex can have several names. Keeping a single lost name would delay its standby.
+        if let AnyGuard::Exclusive(guard) = self
+            && guard.names().len() > 1
+        {
+            guard.defer_release_on_loss();
         }
     }
 

@@ -1,4 +1,4 @@
-//! After `run A B` loses A, it keeps B until the command has stopped, and no longer.
+//! After `run A B` loses A, it keeps B until the command has stopped, and then releases it.
 
 use std::thread;
 
