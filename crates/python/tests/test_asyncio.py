@@ -364,3 +364,17 @@ def test_abandoned_task_releases_its_lock(locks: Client, name: str, is_shared: b
     del task, loop
     gc.collect()
     eventually(lambda: locks.inspect(name) is None)
+
+
+def test_block_that_never_starts_is_released_despite_min_hold(
+    locks: Client, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def interrupt(_: fencelock.Guard) -> None:
+        raise InterruptedError  # As a signal handler could.
+
+    monkeypatch.setattr(fencelock.Guard, "__aenter__", interrupt)
+    with pytest.raises(InterruptedError):
+        asyncio.run(locks.lock(name, min_hold=3600).__aenter__())
+
+    with locks.lock(name, wait=20) as held:
+        assert held.is_valid
