@@ -50,7 +50,7 @@ pub(crate) struct LeaseCell {
     pub(crate) work: Work,
     /// Whether a write lock has become a read lock.
     pub(crate) downgraded: AtomicBool,
-    /// Whether the store has replaced the fencing token with that of a cross-slot set.
+    /// Whether the store may have replaced the fencing token with that of a cross-slot set.
     pub(crate) raised: AtomicBool,
     /// The published deadline. A reader that finds it in the past resets it to [`Moment::START`],
     /// after which no renewal can move it.

@@ -152,7 +152,7 @@ impl LocalPass {
     /// Makes the current holder the last one.
     ///
     /// Call this before the lease token is exposed, and before a request is sent that changes the
-    /// lease's mode, tokens or TTL. The store may execute a request that fails or is cancelled.
+    /// lease's mode, TTL or current tokens. The store may execute it although the call fails.
     pub(crate) fn end_passing(&self) {
         self.passing_ended.store(true, Ordering::Release);
     }

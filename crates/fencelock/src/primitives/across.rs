@@ -35,7 +35,8 @@ impl Mutex {
     /// The result is all or nothing, but not atomic: other clients see the earlier slots as busy
     /// while a later one is awaited. Unlike names that share a hash tag, each slot costs one
     /// request to acquire it and another to write back the fencing token. If you use this for a
-    /// set, use it in every client.
+    /// set, use it in every client. In particular, [`all_of`](crate::Client::all_of) acquires names in
+    /// another order, so on a cluster the two can deadlock over the same names.
     ///
     /// Nothing reports progress until all slots are granted. If the wait for a later slot outlasts
     /// [`progress_within`](Self::progress_within), an earlier one can be lost, and the call then

@@ -70,6 +70,7 @@ async fn raise(
     let mut failures = Failures::default();
 
     guard.cell().local.end_passing();
+    guard.cell().raised.store(true, Ordering::Relaxed);
 
     loop {
         guard.check_live()?;
@@ -78,10 +79,7 @@ async fn raise(
         let response = context.call(context.store.raise_fence(&request, by)).await;
 
         match response.result.map(|reply| reply.answer) {
-            Ok(Raised::Raised) => {
-                guard.cell().raised.store(true, Ordering::Relaxed);
-                return Ok(None);
-            }
+            Ok(Raised::Raised) => return Ok(None),
             Ok(Raised::Behind(record)) => return Ok(Some(record)),
             Ok(Raised::NotHeld(why)) => {
                 context.lose(guard.cell(), loss_reason(&why));

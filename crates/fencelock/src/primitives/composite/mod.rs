@@ -38,7 +38,8 @@ use crate::{
 ///
 /// Acquisition is not atomic: other clients can see the first parts as busy while the last is
 /// awaited. Composites cannot deadlock provided all clients use the same URL for each store, and no
-/// client waits for one part while holding another outside the composite.
+/// client waits for one part while holding another outside the composite. On a cluster,
+/// [`across_slots`](Mutex::across_slots) does that, so do not use both for the same names.
 ///
 /// Nothing reports progress until all parts are granted. If the wait for a later part outlasts an
 /// earlier part's [`progress_within`](Mutex::progress_within), that part can be lost, and the call
