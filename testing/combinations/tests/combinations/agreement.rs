@@ -1,6 +1,12 @@
 //! Compares what the callers believe with what the store shows to another client.
 
-use fencelock::admin::{HolderView, Inspection};
+use std::slice;
+
+use fencelock::{
+    Client,
+    admin::{HolderView, Inspection},
+};
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
@@ -11,22 +17,30 @@ use crate::{
 };
 
 /// Checks that the store has the leases of a valid holder.
+///
+/// On a quorum, a majority of the nodes must have them. The quorum's own inspection cannot show
+/// that, because it ends with the first majority to reply, which need not be the holder's.
 pub(crate) async fn check_held(hold: &Hold<'_>) {
+    let run = hold.call.run;
+    let nodes = if run.nodes.is_empty() { slice::from_ref(&run.observer) } else { &run.nodes };
+
     for grant in &hold.grants {
         let deadline = hold.deadline();
-        let holder = holder_of(hold.call.run, grant.name).await;
+        let holders = join_all(nodes.iter().map(|node| holder_of(run, node, grant.name))).await;
         if Instant::now() >= deadline {
             return;
         }
 
-        let violated = match &holder {
+        let violation = |holder: &Option<HolderView>| match holder {
             Some(holder) => compare(hold, grant, holder, deadline),
             None => Some(Check::Agreement),
         };
-        if let Some(check) = violated {
+        let violations: Vec<_> = holders.iter().filter_map(violation).collect();
+        let agreeing = nodes.len() - violations.len();
+        if agreeing <= nodes.len() / 2 {
             let left = deadline - Instant::now();
-            hold.call
-                .violate(check, &format!("{grant:?} has {left:?} left; the store has {holder:?}"));
+            let what = format!("{grant:?} has {left:?} left; the store has {holders:?}");
+            hold.call.violate(violations[0], &what);
         }
     }
 }
@@ -86,7 +100,7 @@ pub(crate) async fn check_freed(run: &Run) {
     let limit = Instant::now() + patience;
 
     for name in Name::ALL {
-        while let Some(holder) = holder_of(run, name).await {
+        while let Some(holder) = holder_of(run, &run.observer, name).await {
             if Instant::now() >= limit {
                 run.violate(Check::Freed, &format!("{name:?} is still held: {holder:?}"));
                 break;
@@ -96,8 +110,8 @@ pub(crate) async fn check_freed(run: &Run) {
     }
 }
 
-async fn holder_of(run: &Run, name: Name) -> Option<HolderView> {
-    match run.observer.inspect(run.scenario.key(name)).await.expect("a healthy store") {
+async fn holder_of(run: &Run, client: &Client, name: Name) -> Option<HolderView> {
+    match client.inspect(run.scenario.key(name)).await.expect("a healthy store") {
         Inspection::Held(holder) => Some(holder),
         Inspection::Free { .. } => None,
         other => panic!("{name:?} is neither held nor free: {other:?}"),

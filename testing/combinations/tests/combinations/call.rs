@@ -21,8 +21,11 @@ use crate::{
     lock::draw_targets,
     recipe::Recipe,
     run::{Run, Time},
-    scenario::Name,
+    scenario::{Name, SHORT_TTL},
 };
+
+/// No default time limit, such as that of a claim or a release, ends a call sooner than this.
+const SLOW_CALL: Duration = Duration::from_secs(1);
 
 /// What the tasks that follow one recipe on one client share.
 #[derive(Clone)]
@@ -88,7 +91,9 @@ impl<'a> Call<'a> {
             self.attempt().await;
         }
 
-        self.run.cover(self.ran.take());
+        if company == Company::Contended {
+            self.run.cover(self.ran.take());
+        }
     }
 
     async fn false_starts(&self) {
@@ -174,7 +179,12 @@ impl<'a> Call<'a> {
             || recipe.has(Setting::ZeroWait)
             || recipe.primitive == Primitive::Registry;
         // On a busy machine, any reply can come after a short wait or a short lease has ended.
-        let may_be_late = self.run.time == Time::Real;
+        let short_leases = [Setting::Claim, Setting::MaxHold, Setting::ProgressWithin];
+        let has_short_lease =
+            self.ttl() <= SHORT_TTL || short_leases.into_iter().any(|it| recipe.has(it));
+        let was_slow = self.started.elapsed() >= SLOW_CALL;
+        let may_be_late =
+            self.run.time == Time::Real && (has_wait_limit || has_short_lease || was_slow);
 
         let is_expected = match error.kind() {
             ErrorKind::WaitExpired => has_wait_limit,

@@ -81,7 +81,9 @@ impl Limits {
         let is_released_in_time =
             call.run.time == Time::Paused && Instant::now() + ROUND_TRIPS < deadline;
         if is_released_in_time {
-            self.granted + self.min_hold.min(call.run.max_ttl) - ROUND_TRIPS
+            let end = self.granted + self.min_hold.min(call.run.max_ttl) - ROUND_TRIPS;
+            // A part's minimum ends with its `max_hold`, which counts from its own earlier grant.
+            if self.has_max_hold && call.recipe.has_parts() { end.min(deadline) } else { end }
         } else {
             // The grant may have come long before its task ran, and the release may come too late.
             deadline.min(call.started + self.min_hold - ROUND_TRIPS)

@@ -61,7 +61,7 @@ fn quorum() {
         block_on(builder(url).initialise(MAX_TTL, IfUsed::Refuse)).expect("a new server");
     }
 
-    check(|| {
+    check(&urls, || {
         let builder = Client::quorum_builder(&urls).node_timeout(TIMEOUT);
         builder.request_timeout(TIMEOUT).connect_timeout(TIMEOUT).build().expect("a valid quorum")
     });
@@ -85,7 +85,7 @@ fn dialects() {
         let url = server.url();
         let client =
             || builder(&url).dialect(dialect).key_prefix("test").build().expect("a valid dialect");
-        if catch_unwind(|| check(client)).is_err() {
+        if catch_unwind(|| check(&[], client)).is_err() {
             failed.push(dialect);
         }
     }
@@ -97,14 +97,17 @@ fn builder(url: &str) -> ClientBuilder {
 }
 
 fn check_url(url: &str) {
-    check(|| builder(url).build().expect("a valid URL"));
+    check(&[], || builder(url).build().expect("a valid URL"));
 }
 
-fn check(client: impl Fn() -> Client + Sync) {
+fn check(node_urls: &[String], client: impl Fn() -> Client + Sync) {
     let scenarios = Scenarios::new(client().capabilities());
     seeds::check(&scenarios, THREADS, THREADS, |scenario| {
         let clients = (0..CLIENTS).map(|_| client()).collect();
-        let setup = Setup { clients, observer: client(), time: Time::Real, max_ttl: MAX_TTL };
+        let nodes =
+            node_urls.iter().map(|url| builder(url).build().expect("a valid URL")).collect();
+        let setup =
+            Setup { clients, observer: client(), nodes, time: Time::Real, max_ttl: MAX_TTL };
         block_on(run::run(scenario, setup))
     });
 }

@@ -52,6 +52,8 @@ pub(crate) struct Setup {
     pub(crate) clients: Vec<Client>,
     /// A client that takes no part in the contention.
     pub(crate) observer: Client,
+    /// A client of each node, if the store is a quorum.
+    pub(crate) nodes: Vec<Client>,
     pub(crate) time: Time,
     pub(crate) max_ttl: Duration,
 }
@@ -69,6 +71,7 @@ pub(crate) struct Run {
     pub(crate) scenario: Scenario,
     pub(crate) clients: Vec<Client>,
     pub(crate) observer: Client,
+    pub(crate) nodes: Vec<Client>,
     pub(crate) time: Time,
     pub(crate) max_ttl: Duration,
     pub(crate) ledger: RefCell<Ledger>,
@@ -80,8 +83,8 @@ pub(crate) struct Run {
 }
 
 pub(crate) async fn run(scenario: &Scenario, setup: Setup) -> Report {
-    let Setup { clients, observer, time, max_ttl } = setup;
-    for client in clients.iter().chain([&observer]) {
+    let Setup { clients, observer, nodes, time, max_ttl } = setup;
+    for client in clients.iter().chain([&observer]).chain(&nodes) {
         client.connect_now().await.expect("a healthy store");
     }
 
@@ -89,6 +92,7 @@ pub(crate) async fn run(scenario: &Scenario, setup: Setup) -> Report {
         scenario: scenario.clone(),
         clients,
         observer,
+        nodes,
         time,
         max_ttl,
         ledger: RefCell::default(),
@@ -102,7 +106,7 @@ pub(crate) async fn run(scenario: &Scenario, setup: Setup) -> Report {
         run.violate(Check::Outcome, "the calls did not finish");
     }
 
-    for client in run.clients.iter().chain([&run.observer]) {
+    for client in run.clients.iter().chain([&run.observer]).chain(&run.nodes) {
         client.clone().close().await;
     }
     Report { duration: run.start.elapsed(), ..run.report.take() }

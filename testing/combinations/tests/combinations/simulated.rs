@@ -111,7 +111,13 @@ impl Topology {
         };
 
         let clients = (0..CLIENTS).map(|_| client(2)).collect();
-        Setup { clients, observer: client(0), time: Time::Paused, max_ttl }
+        let node =
+            |index: usize| Client::with_store(Arc::new(servers[index].connect(index, ms(0))));
+        let nodes = match self {
+            Self::Cluster => Vec::new(),
+            Self::Quorum => (0..servers.len()).map(node).collect(),
+        };
+        Setup { clients, observer: client(0), nodes, time: Time::Paused, max_ttl }
     }
 }
 
