@@ -48,6 +48,7 @@ class Lost(Error):
     - `no_progress`: The holder did not report progress as often as `progress_within` requires.
     - `closed`: The client was closed.
     - `forked`: This process is a forked child, and the lock belongs to its parent.
+    - `fenced`: A row refused the fencing token in a `fenced` block. The guard can still be valid.
     """
 
 

@@ -1,0 +1,200 @@
+"""The statements of a fenced block, for SQLAlchemy."""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Hashable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Generic, TypeVar
+
+import sqlalchemy as sa
+from sqlalchemy.exc import DataError, InvalidRequestError, NoResultFound
+from sqlalchemy.orm import Mapper, Session, class_mapper
+from sqlalchemy.orm.attributes import instance_state
+
+from . import _fencing
+from ._fencing import Key
+from ._lock import Guard
+
+M = TypeVar("M")
+
+_DECLARATION = "fence: Mapped[int] = mapped_column(BigInteger, default=0)"
+
+_ENDED = "fencelock_ended"
+"""The attribute of an instance's state that refers to the guard once its block has ended.
+
+The state's `info` would not do, because it is pickled with the instance.
+"""
+
+
+class Table(Generic[M]):
+    """Implements `_fencing.Table`."""
+
+    def __init__(self, session: Session, model: type[M]) -> None:
+        mapper = class_mapper(model)
+        fence = mapper.columns.get("fence")
+        if not isinstance(fence, sa.Column):
+            raise _fencing.missing_fence(model, _DECLARATION)
+        table = fence.table  # With joined inheritance, this can be a parent's.
+
+        primary = session.get_bind(mapper, clause=sa.update(table))
+        if not _has_64_bits(fence, primary.dialect):
+            raise _fencing.narrow_fence(model, _DECLARATION)
+
+        # PostgreSQL's plain FOR UPDATE blocks foreign-key checks, and so causes deadlocks.
+        locking: dict[str, Any] = {"of": model, "key_share": True}
+        locking_read = sa.select(model).with_for_update(**locking)
+        if session.get_bind(mapper, clause=locking_read) is not primary:
+            raise RuntimeError("`fenced` needs a session that both reads and writes on the primary")
+
+        self._session = session
+        self._mapper = mapper
+        self._fence = fence
+        self._key_columns = [_key_column(mapper, column, table) for column in mapper.primary_key]
+        self._primary = primary
+        self._locking = locking
+
+        self.model = model
+        self.identity = _identify(primary, table)
+        self.can_clamp = primary.dialect.name in ("mariadb", "mysql")
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        try:
+            transaction = self._session.begin()
+        except InvalidRequestError as error:
+            raise RuntimeError(
+                "`fenced` must commit, so it cannot start inside a transaction; any use of the "
+                "session or of an expired row begins one, so commit or roll back first; use "
+                "`fenced_all` for several rows"
+            ) from error
+
+        with transaction:
+            if self._primary.dialect.name == "sqlite":
+                # SQLite waits for another writer only if the transaction has not read yet, and
+                # its driver sends BEGIN only before a write.
+                self._set_fence(0, sa.false())
+            if _autocommits(self._connection()):
+                raise RuntimeError("`fenced` needs transactions, so it cannot use AUTOCOMMIT")
+            yield
+
+    def find(self, key: Key) -> Key:
+        columns = self._mapper.primary_key
+        if len(key) != len(columns):
+            names = ", ".join(column.name for column in columns)
+            raise ValueError(f"the primary key of {self.model.__name__} is ({names}), not {key!r}")
+
+        # Unlike columns, the model's attributes leave out the rows of other subclasses.
+        properties = [self._mapper.get_property_by_column(column) for column in columns]
+        attributes = [getattr(self.model, it.key) for it in properties]
+        query = sa.select(*attributes).where(_equals(columns, key))
+        return tuple(self._session.execute(query, bind_arguments={"bind": self._primary}).one())
+
+    def raise_fence(self, key: Key, fencing_token: int) -> bool:
+        is_lower = sa.or_(self._fence < fencing_token, self._fence.is_(None))
+        try:
+            return self._set_fence(fencing_token, self._is_row(key), is_lower)
+        except DataError as error:
+            raise _fencing.narrow_column(self.model) from error
+
+    def lock_row(self, key: Key, fencing_token: int) -> bool:
+        return self._set_fence(fencing_token, self._is_row(key), self._fence == fencing_token)
+
+    def read_fence(self, key: Key) -> list[int | None]:
+        return list(self._connection().scalars(sa.select(self._fence).where(self._is_row(key))))
+
+    def load(self, key: Key) -> M:
+        row = self._session.get(
+            self.model, key, with_for_update=self._locking, populate_existing=True
+        )
+        if row is None:
+            raise NoResultFound(f"there is no {self.model.__name__} with the key {key!r}")
+
+        setattr(instance_state(row), _ENDED, None)
+        return row
+
+    def flush(self) -> None:
+        self._session.flush()
+
+    def forbid_saving(self, row: M, held: Guard) -> None:
+        # A strong reference would keep an abandoned guard's lock held.
+        setattr(instance_state(row), _ENDED, weakref.ref(held))
+
+    def _connection(self) -> sa.Connection:
+        return self._session.connection({"bind": self._primary})
+
+    def _is_row(self, key: Key) -> sa.ColumnElement[bool]:
+        return _equals(self._key_columns, key)
+
+    def _set_fence(self, value: int, *conditions: sa.ColumnElement[bool]) -> bool:
+        table = self._fence.table
+        # Storing a token changes no data, so it must not touch a column such as `updated_at`.
+        unchanged = {column: column for column in table.columns if column.onupdate is not None}
+        statement = sa.update(table).where(*conditions).values({**unchanged, self._fence: value})
+        return self._connection().execute(statement).rowcount > 0
+
+
+def _equals(columns: Sequence[sa.ColumnElement[Any]], key: Key) -> sa.ColumnElement[bool]:
+    pairs = zip(columns, key, strict=True)
+    # Without the column's type, PostgreSQL would refuse a number that is given as text.
+    return sa.and_(*(column == sa.literal(part, column.type) for column, part in pairs))
+
+
+def _key_column(mapper: Mapper[M], key: sa.ColumnElement[Any], table: sa.Table) -> sa.Column[Any]:
+    """Returns the table's column for a part of the model's key, which can be a parent's column."""
+    same = mapper.get_property_by_column(key).columns
+    for column in same:
+        if isinstance(column, sa.Column) and column.table is table:
+            return column
+
+    for column in table.primary_key:
+        if any(foreign.column in set(same) for foreign in column.foreign_keys):
+            return column
+
+    raise TypeError(
+        f"the table {table.name} lacks the primary key of {mapper.class_.__name__}; move `fence` "
+        "to the base class"
+    )
+
+
+def _identify(bind: sa.Engine | sa.Connection, table: sa.Table) -> Hashable:
+    schemas = bind.get_execution_options().get("schema_translate_map") or {}
+    # Equal URLs can lead to different databases, as with `connect_args`. Each engine has its own
+    # dialect object, which it shares with its connections and its `execution_options` copies.
+    return (bind.dialect, schemas.get(table.schema, table.schema), table.name)
+
+
+def _has_64_bits(fence: sa.Column[Any], dialect: sa.Dialect) -> bool:
+    # SQLite's integers all have 64 bits, so `BigInteger` often has an `Integer` variant there.
+    if dialect.name == "sqlite" and isinstance(fence.type, sa.BigInteger):
+        return True
+
+    # Compiling resolves variants and type decorators.
+    return fence.type.compile(dialect).startswith("BIGINT")
+
+
+def _autocommits(connection: sa.Connection) -> bool:
+    """Asks the driver, because `connect_args` can turn autocommit on unknown to SQLAlchemy."""
+    driver: Any = connection.connection.driver_connection
+    if connection.dialect.name == "sqlite":  # Programs turn autocommit on, and send BEGIN.
+        return not driver.in_transaction
+    if hasattr(driver, "get_autocommit"):  # In most MySQL drivers, `autocommit` is a setter.
+        return bool(driver.get_autocommit())
+    return bool(connection.connection.autocommit)
+
+
+# This covers every model, because adding a listener is unsafe while another thread flushes.
+@sa.event.listens_for(Mapper, "before_update")
+def _refuse_late_flush(_mapper: object, _connection: object, row: object) -> None:
+    state = instance_state(row)
+    guard_reference = getattr(state, _ENDED, None)
+    if guard_reference is None:
+        return
+
+    # A session reuses its instances, so the refusal has to end with the lock.
+    held = guard_reference()
+    if held is None or not held.is_valid:
+        return
+
+    if state.session and state.session.is_modified(row, include_collections=False):
+        raise _fencing.saved_outside_block(row)

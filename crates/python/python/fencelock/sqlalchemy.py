@@ -1,0 +1,136 @@
+"""Protects SQLAlchemy rows with a lock's fencing token. Install `fencelock[sqlalchemy]`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, overload
+
+from sqlalchemy.orm import Session, scoped_session
+from sqlalchemy.util import ScopedRegistry, greenlet_spawn
+
+from . import _fencing
+from ._lock import Guard
+from ._sqlalchemy_table import Table
+
+if TYPE_CHECKING:  # The import needs greenlet, which is optional.
+    from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session
+
+__all__ = ["fenced", "fenced_all"]
+
+M = TypeVar("M")
+
+
+@overload
+def fenced(
+    held: Guard, session: Session | scoped_session[Any], model: type[M], pk: object
+) -> AbstractContextManager[M]: ...
+@overload
+def fenced(
+    held: Guard, session: AsyncSession | async_scoped_session[Any], model: type[M], pk: object
+) -> AbstractAsyncContextManager[M]: ...
+def fenced(
+    held: Guard, session: object, model: type[M], pk: object
+) -> AbstractContextManager[M] | AbstractAsyncContextManager[M]:
+    """Runs a transaction that the row admits only for this holder, and yields the row.
+
+    ```python
+    with locks.lock(f"account:{pk}", ttl=10, wait=5) as held:
+        with fenced(held, session, Account, pk) as account:
+            account.balance -= 1
+    ```
+
+    This needs SQLAlchemy 2.0 or newer, and PostgreSQL, SQLite or MariaDB with InnoDB. Give the
+    model the column `fence: Mapped[int] = mapped_column(BigInteger, default=0)`. Every writer of
+    the row must use the same lock and check the fence.
+
+    The block commits when it ends, and rolls back on an exception. A block that is cancelled during
+    its commit may have committed. Afterwards, flushing a change to the instance raises
+    `RuntimeError` for as long as the lock is held. A pickled or copied instance has no such check.
+
+    A guard's first block on a row first commits the fencing token in a separate transaction. If
+    that commit gets no reply, the next block can raise `Lost`. The guard remembers each row by its
+    engine, table and key, so keep to one engine for a row, and one `search_path` for an engine.
+
+    Args:
+        held: The guard of the lock that protects the row.
+        session: A `Session` for `with`, or an `AsyncSession` for `async with`. Either can be
+            scoped. Bind it to a connection's open transaction only in tests, because it then
+            commits nothing.
+        model: The mapped class.
+        pk: The primary key, which is a tuple if it is composite.
+
+    Raises:
+        Lost: The lock was lost, or the row refused the token. The block's writes are rolled back.
+        NoResultFound: There is no such row.
+        RuntimeError: The session is in a transaction, autocommits or sends locking reads to another
+            server, or the block overwrote `fence`.
+        TypeError: The model or its table has no 64-bit `fence`.
+        Unsupported: The guard has no fencing token.
+    """
+    sync_session, is_async = _unwrap(session)
+    block = _fencing.block_of_one(held, Table(sync_session, model), pk)
+    return _AsyncBlock(block) if is_async else block
+
+
+@overload
+def fenced_all(
+    held: Guard, session: Session | scoped_session[Any], model: type[M], pks: Iterable[object]
+) -> AbstractContextManager[list[M]]: ...
+@overload
+def fenced_all(
+    held: Guard,
+    session: AsyncSession | async_scoped_session[Any],
+    model: type[M],
+    pks: Iterable[object],
+) -> AbstractAsyncContextManager[list[M]]: ...
+def fenced_all(
+    held: Guard, session: object, model: type[M], pks: Iterable[object]
+) -> AbstractContextManager[list[M]] | AbstractAsyncContextManager[list[M]]:
+    """Works like `sqlalchemy.fenced` for several rows, and yields them in the order of `pks`.
+
+    Use it with `Client.lock_all`. A repeated row yields the same instance, and an empty `pks`
+    raises `ValueError`.
+    """
+    sync_session, is_async = _unwrap(session)
+    block = _fencing.block(held, Table(sync_session, model), pks)
+    return _AsyncBlock(block) if is_async else block
+
+
+def _unwrap(session: object) -> tuple[Session, bool]:
+    """Returns the underlying `Session`, and whether it belongs to an `AsyncSession`."""
+    registry = getattr(session, "registry", None)
+    if isinstance(registry, ScopedRegistry):
+        session = registry()
+
+    sync_session = getattr(session, "sync_session", session)
+    if not isinstance(sync_session, Session):
+        raise TypeError(
+            f"`session` must be a Session or an AsyncSession, not {type(session).__name__}"
+        )
+    return sync_session, sync_session is not session
+
+
+class _AsyncBlock(Generic[M]):
+    """Runs the two ends of a block as `AsyncSession.run_sync` would."""
+
+    def __init__(self, block: AbstractContextManager[M]) -> None:
+        self._block = block
+
+    async def __aenter__(self) -> M:
+        return await greenlet_spawn(self._block.__enter__)
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        await greenlet_spawn(self._block.__exit__, kind, error, traceback)
+
+    def __enter__(self) -> NoReturn:
+        raise TypeError("`fenced` needs `async with` for an AsyncSession")
+
+    def __exit__(self, *_: object) -> None:
+        """Exists so that `with` reaches the error in `__enter__`."""
