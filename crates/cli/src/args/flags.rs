@@ -97,6 +97,12 @@ impl Flags for Run {
         layer.flag_switch(Key::Kill, self.kill);
         layer.flag(Key::ForwardTo, self.signals.forward_to.as_ref());
         layer.flag_switch(Key::ExportToken, self.export_token);
+
+        layer.is_cron = self.cron;
+        if self.cron && matches!(layer.config, Config::Search) {
+            // A stray file in one host's working directory would give that host another lock.
+            layer.config = Config::UserWide;
+        }
     }
 }
 

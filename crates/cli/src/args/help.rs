@@ -11,7 +11,7 @@ use crate::settings::Key;
 const HEADINGS: [(&str, &str); 4] = [
     (
         "Lock",
-        "ttl min-hold max-hold floor allow-unfenced shared exclusive permits limit meta label \
+        "cron ttl min-hold max-hold floor allow-unfenced shared exclusive permits limit meta label \
          chosen-token raw-meta",
     ),
     ("Waiting", "wait no-wait conflict-exit-code foreign-exit-code connect-timeout claim"),
@@ -69,6 +69,7 @@ pub(crate) fn run() -> String {
   fencelock run nightly -- ./backup.sh           # one at a time on this machine
   fencelock run nightly -n -- ./backup.sh        # exit with 75 if busy
   fencelock run nightly -w 10m --store redis://locks.example -- ./backup.sh
+  fencelock run nightly --cron --store redis://locks.example -- ./backup.sh
   fencelock run encode --limit 4 -- ./encode.sh  # at most four at a time
   fencelock run data --shared -- ./read.sh       # many readers, no writer
   fencelock run data -c 'echo \"$FENCELOCK_FENCING_TOKEN\"'

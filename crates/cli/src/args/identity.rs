@@ -20,7 +20,7 @@ pub(crate) struct IdentityArgs {
     /// still alive keeps working until its next renewal at best, so give each worker its own token
     /// (1 to 1024 bytes). Works on native stores and, without a quorum, in the redislock dialects.
     /// Never read from a file or the environment.
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", hide_short_help = true)]
     chosen_token: Option<OsString>,
     /// Attach opaque metadata, as redislock does
     ///

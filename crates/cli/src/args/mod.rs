@@ -117,6 +117,17 @@ pub(crate) struct Run {
     /// Run SCRIPT with $SHELL (or /bin/sh)
     #[arg(short = 'c', long = "command", value_name = "SCRIPT", conflicts_with = "command")]
     script: Option<OsString>,
+    /// Use defaults for a job on several hosts
+    ///
+    /// One host runs the job, and the others skip it silently. The defaults become --no-wait, -E 0,
+    /// --foreign-exit-code 65, --quiet, --min-hold 30s and --connect-timeout 20s, and any flag,
+    /// variable or file overrides them. A shorter --max-hold, or --max-ttl on a quorum, lowers the
+    /// default --min-hold.
+    ///
+    /// A store must be selected, and ./fencelock.toml is not read. This flag schedules nothing, and
+    /// nested calls do not inherit it.
+    #[arg(long)]
+    cron: bool,
     #[command(flatten)]
     pub(crate) ttl: TtlArgs,
     #[command(flatten)]
@@ -144,9 +155,9 @@ pub(crate) struct Run {
     pub(crate) grace: Option<String>,
     /// Keep the lock for at least this long
     ///
-    /// If the command finishes earlier, fencelock exits and leaves the lock to expire. To run a
-    /// cron job once across several hosts, use -n and a value above their clock skew. If fencelock
-    /// is killed, only the TTL applies.
+    /// If the command finishes earlier, fencelock exits and leaves the lock to expire. With --cron,
+    /// use a value above the hosts' clock skew and below the job's interval. If fencelock is
+    /// killed, only the TTL applies.
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) min_hold: Option<String>,
     /// Stop the command by this time (exit code 79)

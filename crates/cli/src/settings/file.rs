@@ -42,6 +42,7 @@ pub(super) fn read_all(config: &Config) -> Result<Files, Failure> {
             files.local = files.read_optional(Path::new(FILE_NAME))?;
             files.global = files.read_user_file()?;
         }
+        Config::UserWide => files.global = files.read_user_file()?,
         Config::File(path) => {
             let text = text_of(path)?;
             files.global = parse(path, &text, &mut files.warnings)?;

@@ -16,6 +16,8 @@ pub(crate) enum Config {
     /// `./fencelock.toml` and the user-wide file, if they exist.
     #[default]
     Search,
+    /// Only the user-wide file, if it exists.
+    UserWide,
     /// Only this file, which must exist.
     File(PathBuf),
     Disabled,
@@ -28,6 +30,8 @@ pub(crate) enum Origin {
     Flag(Key),
     /// `--exclusive`, which sets `shared` to false.
     ExclusiveFlag,
+    /// A default that `--cron` changes.
+    CronFlag,
     /// In the environment.
     Variable(Key),
     /// Inherited from the enclosing `run` or `elect`.
@@ -58,7 +62,7 @@ impl Origin {
     /// Returns the exit code for an invalid value from this source.
     pub(crate) fn exit(&self) -> Exit {
         match self {
-            Origin::Flag(_) | Origin::ExclusiveFlag => Exit::Usage,
+            Origin::Flag(_) | Origin::ExclusiveFlag | Origin::CronFlag => Exit::Usage,
             _ => Exit::Config,
         }
     }
@@ -69,6 +73,7 @@ impl fmt::Display for Origin {
         match self {
             Origin::Flag(key) => write!(f, "--{}", key.name()),
             Origin::ExclusiveFlag => f.write_str("--exclusive"),
+            Origin::CronFlag => f.write_str("--cron"),
             Origin::Variable(key) => write!(f, "{}", key.variable()),
             Origin::Parent(Key::Store) => f.write_str("the inherited FENCELOCK_STORE"),
             Origin::Parent(key) => write!(f, "the enclosing fencelock's {}", key.name()),
@@ -99,6 +104,8 @@ pub(crate) struct Layer {
     pub(crate) used: BTreeSet<Key>,
     /// Whether even a single store is part of a quorum. Only the command line sets this.
     pub(crate) is_for_quorum: bool,
+    /// Whether `--cron` was given. Only the command line sets this.
+    pub(crate) is_cron: bool,
     /// Whether the command prints the source of each setting. Only the command line sets this.
     pub(crate) lists_sources: bool,
 }

@@ -4,7 +4,7 @@ use fencelock::token::Token;
 
 use super::parent::Parent;
 use super::{
-    Config, Key, Layer, Origin, Settings, address, environment, file, stores_in, warnings,
+    Config, Key, Layer, Origin, Settings, address, cron, environment, file, stores_in, warnings,
 };
 use crate::base::console::Console;
 use crate::base::exit::Exit;
@@ -47,7 +47,13 @@ impl Settings {
             }
         }
 
+        let is_cron = flags.is_cron;
         let mut layers = vec![flags, environment, inherited, files.local, files.global, fallback];
+        if is_cron {
+            let defaults = cron::defaults(&layers)?;
+            layers.push(defaults);
+        }
+
         let mut messages = Vec::from_iter(unknown_variables);
         messages.extend(files.warnings);
         for layer in &mut layers {
@@ -58,6 +64,10 @@ impl Settings {
         settings.restore_passwords(&layers)?;
         if let Some(parent) = &parent {
             parent.complete(&mut settings);
+        }
+
+        if is_cron && !settings.has_explicit_store() {
+            return Err(cron::missing_store(&files.inaccessible));
         }
 
         for problem in files.inaccessible {
@@ -71,7 +81,7 @@ impl Settings {
         {
             let own_file = match settings.config {
                 Config::File(_) => &layers[GLOBAL_FILE],
-                Config::Search | Config::Disabled => &layers[LOCAL_FILE],
+                Config::Search | Config::UserWide | Config::Disabled => &layers[LOCAL_FILE],
             };
             let disagreements = warnings::nested_call(&settings, &parent, own_file)?;
             messages.extend(disagreements);

@@ -1,9 +1,10 @@
-//! Settings, in order of precedence: flags, environment, configuration files, defaults.
+//! Settings, in order of precedence: flags, environment, configuration files, `--cron`, defaults.
 //!
 //! Every source supplies text, which is parsed here by the same functions. An invalid flag exits
 //! with 64, and an invalid value from any other source with 78.
 
 mod address;
+mod cron;
 mod environment;
 mod file;
 mod key;

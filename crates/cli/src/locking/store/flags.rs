@@ -46,7 +46,7 @@ impl Store {
 
     fn file_flags(&self) -> String {
         let config = match &self.config {
-            Config::Search => String::new(),
+            Config::Search | Config::UserWide => String::new(),
             Config::File(path) => flag("--config", &path.to_string_lossy()),
             Config::Disabled => " --no-config".to_owned(),
         };
