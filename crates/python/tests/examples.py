@@ -37,7 +37,7 @@ class Account(Base):
     __tablename__ = "shop_account"
     id: Mapped[int] = mapped_column(primary_key=True)
     balance: Mapped[int]
-    fence: Mapped[int] = mapped_column(BigInteger, default=0)
+    fence: Mapped[int] = mapped_column(BigInteger, server_default="0")
 """
 
 DJANGO_MODELS = """
@@ -45,7 +45,7 @@ from django.db import models
 
 class Account(models.Model):
     balance = models.IntegerField()
-    fence = models.BigIntegerField(default=0)
+    fence = models.BigIntegerField(default=0, editable=False)
 
     class Meta:
         app_label = "shop"
@@ -69,10 +69,43 @@ def replace_once(source: str, old: str, new: str) -> str:
     return before + new + after
 
 
-def without_locking_reads(source: str) -> str:
-    source, count = re.subn(r"\.select_for_update\(\)|with_for_update=\{.*?\}, ", "", source)
-    assert count > 0
-    return source
+# Plain transactions with the signatures of `fenced`.
+UNFENCED = {
+    "django": """
+from contextlib import contextmanager
+
+@contextmanager
+def fenced(held, model, pk):
+    with transaction.atomic(durable=True):
+        yield model.objects.get(pk=pk)
+        held.check()
+""",
+    "sqlalchemy": """
+from contextlib import asynccontextmanager, contextmanager
+
+@contextmanager
+def plain(held, db, model, pk):
+    with db.begin():
+        yield db.get_one(model, pk)
+        held.check()
+
+@asynccontextmanager
+async def plain_async(held, db, model, pk):
+    async with db.begin():
+        yield await db.get_one(model, pk)
+        held.check()
+
+def fenced(held, db, model, pk):
+    block = plain_async if hasattr(db, "sync_session") else plain
+    return block(held, db, model, pk)
+""",
+}
+
+
+def without_fencing(source: str) -> str:
+    """Returns a control for an ORM recipe, which has only the lock and its check."""
+    [orm] = re.findall(r"from fencelock\.(\w+) import fenced", source)
+    return replace_once(source, f"from fencelock.{orm} import fenced", UNFENCED[orm])
 
 
 # If the file `stall` exists, one call renames it to `stalled` and waits until that is removed.

@@ -4,7 +4,7 @@ import re
 import sqlite3
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -24,13 +24,10 @@ from examples import (
     SQLALCHEMY_MODELS,
     example_with,
     replace_once,
-    without_locking_reads,
+    without_fencing,
 )
 from servers import Redis, postgres_server, redis_server, split_brain
 from support import LIMIT, LONG_TTL, eventually
-
-FIRST_CHECK = r"if not .*(fence__lt=|fence < ).*:"
-LATER_CHECK = r"if not .*(pk=pk, fence=|fence == ).*:"
 
 Database = sqlite3.Connection | psycopg.Connection
 Scope = dict[str, Any]
@@ -79,7 +76,7 @@ class Shop:
         if framework == "django":
             self.source = example_with("from django.db")
         else:
-            self.source = example_with("FastAPI()") + example_with("create_engine")
+            self.source = example_with("FastAPI()")
 
     def read(self, column: str) -> int:
         [(value,)] = self.db.execute(f"SELECT {column} FROM shop_account")
@@ -96,46 +93,33 @@ class Shop:
             meanwhile()
             return 30
 
-        try:
-            self._run(store, lambda scope: scope["bill"](1), fetch_fee=fetch_fee)
-        except RuntimeError as error:
-            if "holder has" not in str(error):
-                raise
-            return False
-        return True
+        return self._run(store, lambda scope: scope["bill"](1), fetch_fee=fetch_fee)
 
     def charge(self, store: Redis, **names: object) -> None:
         """Calls the view, without the web server that `test_transactions` has."""
+        arguments = [None, 1] if self.framework == "django" else [1]
+        assert self._run(store, lambda scope: scope["charge"](*arguments), **names)
 
-        def call(scope: Scope) -> None:
-            if self.framework == "django":
-                scope["charge"](None, 1)
-            else:
-                transaction = contextmanager(scope["transaction"])
-                with (
-                    scope["locks"].lock("account:1", ttl=LONG_TTL) as held,
-                    transaction(held) as db,
-                ):
-                    scope["charge"](1, held, db)
-
-        self._run(store, call, **names)
-
-    def _run(self, store: Redis, call: Callable[[Scope], object], **names: object) -> None:
+    def _run(self, store: Redis, call: Callable[[Scope], object], **names: object) -> bool:
         source = re.sub(r"from \S+ import Account\n", "", self.source)
         source = replace_once(source, "redis://localhost/", store.url)
         # With this TTL, no renewal tells a holder that the store has forgotten its lock.
-        source = source.replace("wait=5, max_hold=30", f"wait={LIMIT}, ttl={LONG_TTL}")
+        source = source.replace("ttl=10, wait=5, max_hold=30", f"wait={LIMIT}, ttl={LONG_TTL}")
         scope: Scope = {"Account": self.model, **names}
         exec(source, scope)
 
-        def run() -> None:
-            # Leaving the block reports a loss only after the commit.
-            with self._connected(scope), scope["locks"], suppress(fencelock.Lost):
-                call(scope)
+        def run() -> bool:
+            with self._connected(scope), scope["locks"]:
+                try:
+                    call(scope)
+                except fencelock.Lost as error:
+                    # Any other loss is found at the release, after the commit.
+                    return error.reason != "fenced"
+            return True
 
         # Each holder needs a thread, for its own Django connection and to avoid `AlreadyHeld`.
         with ThreadPoolExecutor(1) as pool:
-            pool.submit(run).result()
+            return pool.submit(run).result()
 
     @contextmanager
     def _connected(self, scope: Scope) -> Iterator[None]:
@@ -175,7 +159,8 @@ class Shop:
 
 @pytest.fixture(scope="session")
 def models() -> dict[str, type]:
-    django.conf.settings.configure(LOGGING_CONFIG=None, TIME_ZONE=None)
+    if not django.conf.settings.configured:
+        django.conf.settings.configure(LOGGING_CONFIG=None, TIME_ZONE=None)
     django.setup()
 
     def define(source: str) -> type:
@@ -257,40 +242,32 @@ def test_view_keeps_a_newer_holder_out_until_it_commits(shop: Shop, store: Redis
     assert shop.read("balance") == 99
 
 
-def test_job_without_its_first_operation_is_refused(shop: Shop, store: Redis) -> None:
-    assert shop.bill(store)
-    shop.edit(FIRST_CHECK, "if False:")
-
-    assert not shop.bill(store)
-    assert shop.read("balance") == 70
-
-
-@pytest.mark.parametrize("is_checked", [True, False], ids=["recipe", "control"])
-def test_paused_job_loses_an_update_only_without_its_later_check(
-    shop: Shop, store: Redis, is_checked: bool
+@pytest.mark.parametrize("is_fenced", [True, False], ids=["recipe", "control"])
+def test_paused_job_loses_an_update_unless_fenced(
+    shop: Shop, store: Redis, is_fenced: bool
 ) -> None:
     def lose_lock_to_newer() -> None:
         store.client.flushall()
         assert shop.bill(store)
 
-    if not is_checked:
-        shop.edit(LATER_CHECK, "if False:")
+    if not is_fenced:
+        shop.source = without_fencing(shop.source)
     is_refused = not shop.bill(store, lose_lock_to_newer)
 
-    assert is_refused == is_checked
+    assert is_refused == is_fenced
     assert shop.read("balance") == 70  # The control has accepted two fees of 30.
 
 
-@pytest.mark.parametrize("is_strict", [True, False], ids=["recipe", "control"])
-def test_jobs_with_equal_tokens_lose_an_update_only_with_a_lenient_first_check(
-    shop: Shop, store: Redis, is_strict: bool
+@pytest.mark.parametrize("is_fenced", [True, False], ids=["recipe", "control"])
+def test_jobs_with_equal_tokens_lose_an_update_unless_fenced(
+    shop: Shop, store: Redis, is_fenced: bool
 ) -> None:
-    if not is_strict:
-        shop.source = shop.source.replace("__lt=", "__lte=").replace("fence < ", "fence <= ")
+    if not is_fenced:
+        shop.source = without_fencing(shop.source)
 
     def run_second() -> None:
         is_refused = not shop.bill(promoted)
-        assert is_refused == is_strict
+        assert is_refused == is_fenced
 
     shop.charge(store)  # The first run is slow, and the tokens are equal for only ten seconds.
     with redis_server() as promoted:
@@ -311,17 +288,17 @@ def test_job_is_refused_after_a_stale_instance_has_put_an_old_token_back(
 
 
 @on_postgres
-@pytest.mark.parametrize("is_locking", [True, False], ids=["recipe", "control"])
-def test_view_beside_a_lagging_replica_loses_an_update_only_with_a_plain_read(
-    routed_shop: Shop, store: Redis, is_locking: bool
+@pytest.mark.parametrize("is_fenced", [True, False], ids=["recipe", "control"])
+def test_view_beside_a_lagging_replica_loses_an_update_unless_fenced(
+    routed_shop: Shop, store: Redis, is_fenced: bool
 ) -> None:
-    if not is_locking:
-        routed_shop.source = without_locking_reads(routed_shop.source)
+    if not is_fenced:
+        routed_shop.source = without_fencing(routed_shop.source)
 
     routed_shop.charge(store)
     routed_shop.charge(store)
 
-    assert routed_shop.read("balance") == (98 if is_locking else 99)
+    assert routed_shop.read("balance") == (98 if is_fenced else 99)
 
 
 @on_postgres
@@ -342,7 +319,7 @@ def test_session_that_sends_locking_reads_to_a_replica_fails_without_writing(
 ) -> None:
     routed_shop.routing_session = RoutingSession
 
-    with pytest.raises(sqlalchemy.exc.InternalError, match="read-only transaction"):
+    with pytest.raises(RuntimeError, match="primary"):
         work(routed_shop, store)
 
     assert routed_shop.read("balance") == 100
@@ -351,9 +328,13 @@ def test_session_that_sends_locking_reads_to_a_replica_fails_without_writing(
 @with_sqlalchemy
 def test_job_reloads_a_row_that_its_session_already_has(shop: Shop, store: Redis) -> None:
     # The session does not notice a change that is made in plain SQL.
-    load = "cached = db.get_one(Account, account)"
-    deposit = "db.connection().exec_driver_sql('UPDATE shop_account SET balance = 200')"
-    shop.edit(rf"( +)(?={FIRST_CHECK})", rf"\1{load}; {deposit}\n\1")
+    steps = [
+        "db.expire_on_commit = False",
+        "cached = db.get_one(Account, pk)",
+        "db.connection().exec_driver_sql('UPDATE shop_account SET balance = 200')",
+        "db.commit()",
+    ]
+    shop.edit(r"as db:\n( +)", rf"\g<0>{'; '.join(steps)}\n\1")
 
     assert shop.bill(store)
     assert shop.read("balance") == 170

@@ -1,5 +1,6 @@
 """Runs the examples in the documentation, and compares the stubs with the native module."""
 
+import re
 import runpy
 import subprocess
 import sys
@@ -14,7 +15,7 @@ from servers import Redis, redis_server
 from support import COMMAND_LINE, LIMIT, eventually, run, started, waiting
 
 # The others are parts of a project, which their own tests supply.
-PROGRAMS = [example for example in EXAMPLES if "Account" not in example]
+PROGRAMS = [example for example in EXAMPLES if not re.search("Account|from leader", example)]
 
 
 @pytest.mark.parametrize("example", PROGRAMS, ids=range(len(PROGRAMS)))
@@ -167,8 +168,29 @@ def test_failed_send_does_not_block_the_next_one(tmp_path: Path) -> None:
         assert broker.client.llen("celery") == 1
 
 
-FASTAPI_ROUTES = """
+# FastAPI enters and leaves a dependency's block in separate steps, and may change threads.
+FASTAPI_DEPENDENCIES = """
 import asyncio, time
+from typing import Annotated
+
+from fastapi import Depends, FastAPI, Response
+
+import fencelock
+from support import LIMIT
+
+app = FastAPI()
+locks = fencelock.connect("redis://localhost/")
+
+async def hold_account(account: int):
+    wait = LIMIT if account != 2 else 0
+    async with locks.lock(f"account:{account}", wait=wait, max_hold=30) as held:
+        yield held
+
+Held = Annotated[fencelock.Guard, Depends(hold_account, scope="function")]
+
+@app.exception_handler(fencelock.Busy)
+async def busy(request, error):
+    return Response(status_code=409)
 
 @app.post("/accounts/{account}/charge")
 def charge(held: Held):
@@ -195,10 +217,9 @@ def render(held: Annotated[fencelock.Guard, Depends(hold_permit)]):
 """
 
 
-def test_fastapi_handler(tmp_path: Path) -> None:
-    example = example_with("FastAPI()").replace("wait=5", f"wait={LIMIT} if account != 2 else 0")
+def test_locks_in_fastapi_dependencies(tmp_path: Path) -> None:
     with redis_server() as server, fencelock.connect(server.url, request_timeout=LIMIT) as locks:
-        save(example + FASTAPI_ROUTES, server, tmp_path)
+        save(FASTAPI_DEPENDENCIES, server, tmp_path)
         with serving(tmp_path) as post:
             with ThreadPoolExecutor(80) as pool:
                 assert set(pool.map(post, ["/accounts/1/charge"] * 80)) == {200}

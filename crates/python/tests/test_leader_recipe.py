@@ -38,7 +38,7 @@ class Worker:
 
         source = example_with("def lead")
         source = replace_once(source, "ttl=10, wait=5", "ttl=3, wait=begin_campaign()")
-        source = replace_once(source, "timeout=1", "timeout=0.01")
+        source = replace_once(source, "(timeout=1)", "(timeout=0.01)")
 
         # The recipe logs tracebacks, for which Python 3.15 warns unless its module has a loader.
         spec = spec_from_file_location("recipe", save(source, server, folder))

@@ -20,12 +20,18 @@ from examples import (
     replace_once,
     save,
     serving,
-    without_locking_reads,
+    without_fencing,
 )
 from servers import Redis, redis_server, split_brain
 from support import LIMIT, LONG_TTL, eventually
 
 pytestmark = pytest.mark.needs_postgres
+
+# These statuses replace the recipes' 500 for `Lost`, which any unhandled error would also give.
+LOST = 410
+REFUSED = 412
+
+FASTAPI_THREADS = 40
 
 # A slow commit lets the next holder read the old balance, if the lock is released first.
 ACCOUNTS = """
@@ -38,6 +44,7 @@ CREATE CONSTRAINT TRIGGER slow_commit AFTER UPDATE ON shop_account
 """
 
 DJANGO_PROJECT = """
+import django
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.urls import path
@@ -47,10 +54,12 @@ settings.configure(
     ALLOWED_HOSTS=["*"],
     DATABASES={{"default": dict(database, HOST={host!r}, USER={user!r})}},
     INSTALLED_APPS=["shop"],
+    MIDDLEWARE=["example.LockErrors"],
     ROOT_URLCONF=__name__,
 )
-app = get_wsgi_application()
+django.setup()
 {views}
+app = get_wsgi_application()
 urlpatterns = [path("accounts/<int:pk>/charge", charge)]
 """
 
@@ -92,15 +101,12 @@ def view_with(text: str) -> str:
     return view
 
 
-def without_fencing(view: str) -> str:
-    """Removes the `UPDATE` and the row lock, to show what the lock and its check achieve alone."""
-    view, count = re.subn(r"if not .*fence.*:", "if False:", view)
-    assert count == 1
-    return without_locking_reads(view)
+def stall_before_block(source: str) -> str:
+    return insert_line(source, r"fenced\(held", "stall()")
 
 
-def stall_after_check(source: str) -> str:
-    return replace_once(source, "held.check()", "held.check(); stall()")
+def stall_after_read(source: str) -> str:
+    return insert_line(source, "balance -= 1", "stall()")
 
 
 class App:
@@ -133,24 +139,28 @@ class Project:
         self.stack = stack
 
     def source(self, *, is_fenced: bool) -> str:
-        if self.framework == "fastapi":
-            source = example_with("FastAPI()") + view_with("create_engine")
-            address = "///postgres?user={user}&host={host}".format(**self.database)
-            source = replace_once(source, "//localhost/shop", address)
-        else:
+        if self.framework == "django":
             source = DJANGO_PROJECT.format(views=view_with("from django.db"), **self.database)
+        else:
+            address = "///postgres?user={user}&host={host}".format(**self.database)
+            source = replace_once(view_with("FastAPI()"), "//localhost/shop", address)
 
+        if self.framework == "fastapi-async":
+            set_up, _ = source.split("@app.post")
+            source = set_up + example_with("create_async_engine")
+
+        source = replace_once(source, "=500", f"={REFUSED} if error.reason == 'fenced' else {LOST}")
         if not is_fenced:
             source = without_fencing(source)
 
         # With this TTL, no renewal tells a holder that the store has forgotten its lock.
         options = f"wait={LIMIT}, ttl={LONG_TTL}, max_hold={LONG_TTL}"
-        return STALL + replace_once(source, "wait=5, max_hold=30", options)
+        return STALL + replace_once(source, "ttl=10, wait=5, max_hold=30", options)
 
     def serve(self, source: str, store: Redis) -> App:
         folder = Path(mkdtemp(dir=self.folder))
         save(source, store, folder)
-        if self.framework == "fastapi":
+        if self.framework.startswith("fastapi"):
             (folder / "models.py").write_text(SQLALCHEMY_MODELS)
             web_server = "uvicorn"
         else:
@@ -164,7 +174,7 @@ class Project:
         return App(folder, post, pool)
 
 
-@pytest.fixture(params=["fastapi", "django"])
+@pytest.fixture(params=["fastapi", "fastapi-async", "django"])
 def project(
     request: pytest.FixtureRequest, shop: psycopg.Connection, tmp_path: Path
 ) -> Iterator[Project]:
@@ -184,43 +194,73 @@ def test_concurrent_requests_lose_no_update(
     assert balance(shop) == 60
 
 
+@pytest.mark.parametrize("project", ["fastapi", "fastapi-async"], indirect=True)
+def test_waiters_may_outnumber_threads_and_connections(
+    project: Project, shop: psycopg.Connection, store: Redis
+) -> None:
+    requests = FASTAPI_THREADS + 20
+    waiters = FASTAPI_THREADS if project.framework == "fastapi" else requests
+    source = project.source(is_fenced=True)
+    source = insert_line(source, r"locks\.lock", "tempfile.mkdtemp(prefix='waiter', dir='.')")
+    app = project.serve(f"import tempfile\n{source}", store)
+
+    with fencelock.connect(store.url, request_timeout=LIMIT) as locks:
+        with ThreadPoolExecutor(requests) as pool, locks.lock("account:1", ttl=LONG_TTL):
+            statuses = [pool.submit(app.charge) for _ in range(requests)]
+            eventually(lambda: len(list(app.folder.glob("waiter*"))) >= waiters)
+
+    assert {status.result() for status in statuses} == {200}
+    assert balance(shop) == 100 - requests
+
+
+def test_busy_lock_and_unavailable_store_have_their_own_statuses(
+    project: Project, shop: psycopg.Connection, store: Redis
+) -> None:
+    source = replace_once(project.source(is_fenced=True), f"wait={LIMIT}", "wait=2")
+    app = project.serve(source, store)
+
+    with fencelock.connect(store.url, request_timeout=LIMIT) as locks, locks.lock("account:1"):
+        assert app.charge() == 409
+    with store.paused():
+        assert app.charge() == 503
+
+    assert balance(shop) == 100
+
+
 def test_request_rolls_back_after_a_loss(
     project: Project, shop: psycopg.Connection, store: Redis
 ) -> None:
-    source = project.source(is_fenced=False)
-    source = insert_line(source, r"db\.flush|account\.save", "stall()")
-    source = replace_once(source, "max_hold=", "max_hold=2 if os.path.exists('stall') else ")
-    transactions = "SELECT FROM pg_locks WHERE relation = 'shop_account'::regclass"
-    app = project.serve(source, store)
+    source = stall_after_read(project.source(is_fenced=True))
+    slow_app = project.serve(replace_once(source, f"max_hold={LONG_TTL}", "max_hold=5"), store)
+    other_app = project.serve(source, store)
 
-    slow = app.start_stalled_charge()
-    for _ in range(5):
-        assert app.charge() == 200
+    slow = slow_app.start_stalled_charge()
+    newer = other_app.start_charge()
+    eventually(lambda: is_blocked_on_a_row(shop))
+    slow_app.resume()
 
-    app.resume()
-    assert slow.result() == 500
-    # FastAPI responds to a loss while the transaction's thread is still running.
-    eventually(lambda: shop.execute(transactions).rowcount == 0)
-    assert balance(shop) == 95
+    assert slow.result() == LOST
+    assert newer.result() == 200
+    assert balance(shop) == 99
 
 
 @pytest.mark.parametrize(
     ("is_fenced", "expected"), [(False, 99), (True, 98)], ids=["unfenced", "fenced"]
 )
-def test_pause_after_the_check_loses_an_update_unless_fenced(
+def test_unnoticed_loss_loses_an_update_unless_fenced(
     project: Project, shop: psycopg.Connection, store: Redis, is_fenced: bool, expected: int
 ) -> None:
-    source = stall_after_check(project.source(is_fenced=is_fenced))
+    source = stall_after_read(project.source(is_fenced=is_fenced))
     paused_app = project.serve(source, store)
     other_app = project.serve(source, store)
 
     paused = paused_app.start_stalled_charge()
     store.client.flushall()
     newer = other_app.start_charge()
-    eventually(lambda: is_blocked_on_a_row(shop))
+    eventually(lambda: is_blocked_on_a_row(shop) if is_fenced else newer.done())
     paused_app.resume()
 
-    assert paused.result() == 500  # It has committed, and then learnt of the loss.
+    assert paused.result() == LOST  # It has committed, and then learnt of the loss.
     assert newer.result() == 200
     assert balance(shop) == expected
 
@@ -228,11 +268,7 @@ def test_pause_after_the_check_loses_an_update_unless_fenced(
 def test_holder_paused_before_its_first_operation_is_refused(
     project: Project, shop: psycopg.Connection, store: Redis
 ) -> None:
-    source = project.source(is_fenced=True)
-    if project.framework == "fastapi":
-        # Another dependency could leave the row in the session's identity map like this.
-        source = insert_line(source, "if not ", "cached = db.get_one(Account, account)")
-    source = insert_line(source, "if not ", "stall()")
+    source = stall_before_block(project.source(is_fenced=True))
     paused_app = project.serve(source, store)
     other_app = project.serve(source, store)
 
@@ -242,29 +278,29 @@ def test_holder_paused_before_its_first_operation_is_refused(
     row = shop.execute("SELECT * FROM shop_account").fetchall()
     paused_app.resume()
 
-    # The Django view returns its refusal, which `Lost` replaces at the end of the block.
-    assert paused.result() == {"fastapi": 409, "django": 500}[project.framework]
+    assert paused.result() == REFUSED
     assert shop.execute("SELECT * FROM shop_account").fetchall() == row
 
 
 def test_one_of_two_requests_with_equal_tokens_is_refused(
     project: Project, shop: psycopg.Connection, store: Redis
 ) -> None:
-    source = stall_after_check(project.source(is_fenced=True))
-    first_app = project.serve(source, store)
+    source = project.source(is_fenced=True)
+    first_app = project.serve(stall_after_read(source), store)
 
     with redis_server() as promoted:
-        second_app = project.serve(source, promoted)
+        second_app = project.serve(stall_before_block(source), promoted)
         split_brain(store, promoted, "account:1")
 
         first = first_app.start_stalled_charge()
-        second = second_app.start_charge()
-        eventually(lambda: is_blocked_on_a_row(shop))
+        second = second_app.start_stalled_charge()
         assert holder_token(store) == holder_token(promoted)
+        second_app.resume()
+        eventually(lambda: second.done() or is_blocked_on_a_row(shop))
         first_app.resume()
 
         assert first.result() == 200
-        assert second.result() == 409
+        assert second.result() == REFUSED
         assert balance(shop) == 99
 
         assert second_app.charge() == 200
@@ -276,13 +312,11 @@ def holder_token(store: Redis) -> int:
         return locks.inspect("account:1").fencing_token
 
 
-@pytest.mark.parametrize(("is_strict", "status"), [(True, 409), (False, 200)])
-def test_only_a_strict_request_is_refused_beside_a_longer_holder_of_its_token(
-    project: Project, shop: psycopg.Connection, store: Redis, is_strict: bool, status: int
+@pytest.mark.parametrize(("is_fenced", "status"), [(True, REFUSED), (False, 200)])
+def test_only_a_fenced_request_is_refused_beside_a_longer_holder_of_its_token(
+    project: Project, shop: psycopg.Connection, store: Redis, is_fenced: bool, status: int
 ) -> None:
-    source = project.source(is_fenced=True)
-    if not is_strict:
-        source = source.replace("__lt=", "__lte=").replace("fence < ", "fence <= ")
+    source = project.source(is_fenced=is_fenced)
     begin = "UPDATE shop_account SET fence = %(token)s WHERE fence < %(token)s"
     write = "UPDATE shop_account SET balance = %(balance)s WHERE fence = %(token)s"
 
