@@ -88,7 +88,7 @@ class Table(Generic[M]):
         properties = [self._mapper.get_property_by_column(column) for column in columns]
         attributes = [getattr(self.model, it.key) for it in properties]
         query = sa.select(*attributes).where(_equals(columns, key))
-        return tuple(self._session.execute(query, bind_arguments={"bind": self._primary}).one())
+        return tuple(self._connection().execute(query).one())
 
     def raise_fence(self, key: Key, fencing_token: int) -> bool:
         is_lower = sa.or_(self._fence < fencing_token, self._fence.is_(None))
