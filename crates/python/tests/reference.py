@@ -26,6 +26,8 @@ ERRORS = [
 SECTIONS = {
     "Clients": ["connect", "Client"],
     "Locks": ["Lock", "RwLock", "Guard"],
+    "Django": ["django.fenced", "django.fenced_all"],
+    "SQLAlchemy": ["sqlalchemy.fenced", "sqlalchemy.fenced_all"],
     "Exceptions": ERRORS,
     "Holders and waiters": ["Holder", "Waiter", "Details"],
     "Testing": ["testing.TestStore"],

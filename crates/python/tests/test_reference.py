@@ -1,5 +1,6 @@
 """Compares the generated API reference with the built package."""
 
+import importlib
 import inspect
 from pathlib import Path
 
@@ -21,7 +22,10 @@ def test_page_is_current() -> None:
 
 
 def test_page_has_every_public_name() -> None:
-    public = {*fencelock.__all__, *(f"testing.{name}" for name in fencelock.testing.__all__)}
+    public = set(fencelock.__all__)
+    for path in PACKAGE.glob("[!_]*.py"):
+        module = importlib.import_module(f"fencelock.{path.stem}")
+        public.update(f"{path.stem}.{name}" for name in module.__all__)
 
     assert set(reference.NAMES) == public - {"__version__"}
 

@@ -119,13 +119,13 @@ class _Table(Generic[M]):
     def raise_fence(self, key: Key, fencing_token: int) -> bool:
         is_lower = Q(fence__lt=fencing_token) | Q(fence=None)
         try:
-            return self._fences.filter(_is_row(key), is_lower).update(fence=fencing_token) > 0
+            return bool(self._fences.filter(_is_row(key), is_lower).update(fence=fencing_token))
         except DataError as error:
             raise _fencing.narrow_column(self.model) from error
 
     def lock_row(self, key: Key, fencing_token: int) -> bool:
         row = self._fences.filter(_is_row(key), fence=fencing_token)
-        return row.update(fence=fencing_token) > 0
+        return bool(row.update(fence=fencing_token))
 
     def read_fence(self, key: Key) -> list[int | None]:
         return list(self._fences.filter(_is_row(key)).order_by().values_list("fence", flat=True))
@@ -137,7 +137,8 @@ class _Table(Generic[M]):
             # PostgreSQL's plain FOR UPDATE blocks foreign-key checks, and so causes deadlocks.
             no_key=features.has_select_for_no_key_update,
         )
-        return locking.get(_is_row(key))
+        row: M = locking.get(_is_row(key))
+        return row
 
     def flush(self) -> None:
         """Does nothing, because Django defers no writes."""

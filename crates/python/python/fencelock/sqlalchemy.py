@@ -49,6 +49,9 @@ def fenced(
     its commit may have committed. Afterwards, flushing a change to the instance raises
     `RuntimeError` for as long as the lock is held. A pickled or copied instance has no such check.
 
+    With aiosqlite, use SQLAlchemy 2.0.59 or newer. In 2.0.0, cancelling any transaction can leave
+    the database locked.
+
     A guard's first block on a row first commits the fencing token in a separate transaction. If
     that commit gets no reply, the next block can raise `Lost`. The guard remembers each row by its
     engine, table and key, so keep to one engine for a row, and one `search_path` for an engine.
