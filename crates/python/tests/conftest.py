@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from servers import Redis, has_uwsgi, postgres_programs, postgres_server, redis_server
+from servers import Redis, find_daemon, has_uwsgi, postgres_programs, postgres_server, redis_server
 from support import LIMIT
 
 
@@ -19,14 +19,23 @@ def has_symbols() -> bool:
     return sys.platform == "linux" and "WHEEL" not in os.environ
 
 
-REQUIREMENTS = {"postgres": postgres_programs, "symbols": has_symbols, "uwsgi": has_uwsgi}
+REQUIREMENTS = {
+    "pgbouncer": lambda: find_daemon("pgbouncer"),
+    "postgres": postgres_programs,
+    "symbols": has_symbols,
+    "uwsgi": has_uwsgi,
+}
 
 
 @functools.cache
 def unmet_requirements() -> list[str]:
-    if os.environ.get("CI") == "true":
-        return []
-    return [requirement for requirement, find in REQUIREMENTS.items() if not find()]
+    unmet = []
+    if os.environ.get("CI") != "true":
+        unmet = [requirement for requirement, find in REQUIREMENTS.items() if not find()]
+
+    if os.environ.get("TEST_MARIADB") != "1":  # The nightly has a step for it.
+        unmet.append("mariadb")
+    return unmet
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -1,4 +1,4 @@
-"""Starts private Redis and PostgreSQL servers, on loopback and on a Unix socket. Finds uWSGI."""
+"""Starts private Redis and SQL servers, on loopback or on a Unix socket. Finds uWSGI."""
 
 import os
 import pwd
@@ -162,3 +162,51 @@ def postgres_server(replica_of: str | None = None) -> Iterator[str]:
             finally:
                 server.send_signal(signal.SIGQUIT)
                 server.wait(LIMIT)
+
+
+def find_daemon(name: str) -> str | None:
+    return shutil.which(name) or shutil.which(name, path="/usr/sbin")
+
+
+@contextmanager
+def pgbouncer(postgres_folder: str) -> Iterator[str]:
+    """Yields the socket folder of a pooler in transaction mode, which rotates its connections."""
+    with tempfile.TemporaryDirectory(prefix="fencelock-pool-", dir="/tmp") as folder:
+        lines = [
+            "[databases]",
+            f"* = host={postgres_folder} user=locks",
+            "[pgbouncer]",
+            f"unix_socket_dir = {folder}",
+            "listen_port = 5432",  # Without `listen_addr`, this only names the socket.
+            "auth_type = any",
+            "pool_mode = transaction",
+            "server_round_robin = 1",
+        ]
+        if os.geteuid() == 0:
+            shutil.chown(folder, "nobody")
+            lines.append("user = nobody")
+        Path(folder, "conf").write_text("\n".join(lines))
+
+        with started([find_daemon("pgbouncer"), "conf"], cwd=folder):
+            eventually(lambda: is_listening(f"{folder}/.s.PGSQL.5432"))
+            yield folder
+
+
+@contextmanager
+def mariadb_server() -> Iterator[str]:
+    """Yields the socket of a new server, which has the database `test`."""
+    with tempfile.TemporaryDirectory(prefix="fencelock-maria-", dir="/tmp") as folder:
+        options = ["--no-defaults", f"--datadir={folder}/data", f"--tmpdir={folder}"]
+        if os.geteuid() == 0:
+            options.append("--user=root")
+        run(["mariadb-install-db", *options, "--auth-root-authentication-method=normal"])
+
+        path = f"{folder}/socket"
+        with started([find_daemon("mariadbd"), *options, "--skip-networking", f"--socket={path}"]):
+            eventually(lambda: is_listening(path))
+            yield path
+
+
+def is_listening(path: str) -> bool:
+    with socket.socket(socket.AF_UNIX) as probe:
+        return probe.connect_ex(path) == 0

@@ -1,0 +1,1 @@
+"""Tests `fencelock.django` and `fencelock.sqlalchemy` on real databases."""

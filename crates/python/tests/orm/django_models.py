@@ -1,0 +1,102 @@
+"""The Django models, on the tables of `sqlalchemy_models`."""
+
+import django
+import pymysql
+from django.conf import settings
+from django.db import models
+
+pymysql.install_as_MySQLdb()
+settings.configure(INSTALLED_APPS=["orm"], LOGGING_CONFIG=None, TIME_ZONE=None)
+django.setup()
+
+
+class Drafts(models.Manager):
+    def get_queryset(self) -> models.QuerySet:
+        return super().get_queryset().filter(kind="draft")
+
+
+class Account(models.Model):
+    id = models.IntegerField(primary_key=True)
+    balance = models.IntegerField()
+    fence = models.BigIntegerField(null=True)
+
+    class Meta:
+        db_table = "account"
+
+
+class Savings(Account):
+    class Meta:
+        db_table = "savings"
+
+
+class Loan(Account):
+    number = models.IntegerField(primary_key=True)
+
+    class Meta:
+        db_table = "loan"
+
+
+class Entry(models.Model):
+    id = models.IntegerField(primary_key=True)
+
+    class Meta:
+        db_table = "entry"
+
+
+class Refund(Entry):
+    fence = models.BigIntegerField()
+
+    class Meta:
+        db_table = "refund"
+
+
+class Seat(models.Model):
+    pk = models.CompositePrimaryKey("hall", "place")
+    place = models.IntegerField()
+    hall = models.IntegerField()
+    fence = models.BigIntegerField(db_column="token")
+
+    class Meta:
+        db_table = "seat"
+
+
+class Tag(models.Model):
+    name = models.CharField(max_length=20, primary_key=True)
+    fence = models.BigIntegerField()
+
+    class Meta:
+        db_table = "tag"
+
+
+class Device(models.Model):
+    id = models.UUIDField(primary_key=True)
+    fence = models.BigIntegerField()
+
+    class Meta:
+        db_table = "device"
+
+
+class Draft(models.Model):
+    id = models.IntegerField(primary_key=True)
+    kind = models.CharField(max_length=20)
+    fence = models.BigIntegerField()
+    objects = Drafts()
+
+    class Meta:
+        db_table = "page"
+
+
+class Narrow(models.Model):
+    id = models.IntegerField(primary_key=True)
+    fence = models.IntegerField()
+
+    class Meta:
+        db_table = "narrow"
+
+
+class Unmigrated(models.Model):
+    id = models.IntegerField(primary_key=True)
+    fence = models.BigIntegerField()
+
+    class Meta:
+        db_table = "narrow"

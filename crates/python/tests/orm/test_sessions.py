@@ -1,0 +1,173 @@
+"""SQLAlchemy's sessions and engines."""
+
+import copy
+import pickle
+from contextlib import closing
+
+import pytest
+import sqlalchemy as sa
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+
+from fencelock import Guard
+from fencelock.sqlalchemy import fenced
+
+from .database import Database
+from .holders import holder
+from .marks import on, using
+from .orms import Orm
+from .sqlalchemy_models import Account, Page
+
+both = using("sqlalchemy", "asyncio")
+
+
+@both
+def test_row_in_the_session_is_reloaded(orm: Orm, db: Database, held: Guard) -> None:
+    cached = orm.call(orm.session.get, Account, 1)
+    orm.commit()
+    db.run("UPDATE account SET balance = 200")
+
+    orm.withdraw(held)
+    assert cached.balance == db.balance() == 199
+
+
+@both
+def test_used_or_dirty_session_is_refused(orm: Orm, db: Database, held: Guard) -> None:
+    orm.session.autoflush = False
+    account = orm.call(orm.session.get, Account, 1)
+    with pytest.raises(RuntimeError, match="commit or roll back first"):
+        orm.withdraw(held)
+    orm.commit()
+
+    account.balance = 5
+    with pytest.raises(RuntimeError, match="commit or roll back first"):
+        orm.withdraw(held)
+    orm.commit()
+
+    assert (db.balance(), db.fence()) == (5, 0)
+
+
+@both
+def test_reading_an_expired_row_between_blocks_is_reported(orm: Orm, held: Guard) -> None:
+    orm.session.expire_on_commit = True
+    with orm.fenced(held, Account, 1) as account:
+        pass
+    orm.call(lambda: account.balance)
+
+    with pytest.raises(RuntimeError, match="expired row"):
+        orm.withdraw(held)
+
+
+@both
+@pytest.mark.parametrize(("end", "balance"), [("commit", 99), ("rollback", 100), ("close", 100)])
+def test_ending_the_transaction_inside_is_reported(
+    orm: Orm, db: Database, held: Guard, end: str, balance: int
+) -> None:
+    with pytest.raises(sa.exc.InvalidRequestError), orm.fenced(held, Account, 1) as account:
+        account.balance -= 1
+        orm.call(getattr(orm.session, end))
+
+    assert db.balance() == balance
+
+
+@both
+def test_autocommit_is_refused(orm: Orm, db: Database, held: Guard) -> None:
+    orm.session.bind = orm.engine.execution_options(isolation_level="AUTOCOMMIT")
+    with pytest.raises(RuntimeError, match="AUTOCOMMIT"):
+        orm.withdraw(held)
+
+    option = {"isolation_level": None} if db.kind == "sqlite" else {"autocommit": True}
+    with (
+        closing(type(orm)(db.url, **option)) as own,
+        pytest.raises(RuntimeError, match="AUTOCOMMIT"),
+    ):
+        own.withdraw(held)
+
+    assert db.fence() == 0
+
+
+@both
+@on("sqlite")
+def test_engine_that_sends_its_own_begin_works(orm: Orm, db: Database, held: Guard) -> None:
+    with closing(type(orm)(db.url, isolation_level=None)) as own:
+        sa.event.listen(own.engine, "begin", lambda it: it.exec_driver_sql("BEGIN"))
+        own.withdraw(held)
+
+    assert db.balance() == 99
+
+
+@both
+@pytest.mark.filterwarnings("ignore:Dialect sqlite.* updated rowcount")  # From SQLAlchemy 2.0.0.
+def test_only_a_change_of_data_updates_the_version(orm: Orm, db: Database, held: Guard) -> None:
+    db.run("INSERT INTO page (id, kind, version, fence) VALUES (1, 'page', 1, 0)")
+
+    with orm.fenced(held, Page, 1) as page:
+        assert (page.version, page.edited) == (1, None)
+        page.title = "New"
+    with orm.fenced(held, Page, 1) as page:
+        assert (page.version, page.edited) == (2, 1)
+
+
+@both
+def test_instance_is_ordinary_after_the_release(orm: Orm, db: Database) -> None:
+    with holder() as held, orm.fenced(held, Account, 1) as account:
+        pass
+
+    account.balance = 5
+    orm.commit()
+    assert db.balance() == 5
+
+
+@both
+def test_copies_can_be_read_but_not_merged_by_a_later_holder(orm: Orm, held: Guard) -> None:
+    with orm.fenced(held, Account, 1) as account:
+        pass
+
+    for copied in (pickle.loads(pickle.dumps(account)), copy.deepcopy(account)):
+        assert copied.balance == 100
+        with (
+            holder() as later,
+            pytest.raises(RuntimeError, match="overwrote"),
+            orm.fenced(later, Account, 1),
+        ):
+            orm.call(orm.session.merge, copied)
+
+
+def test_block_works_in_a_rollback_fixture(db: Database, held: Guard) -> None:
+    with db.engine.connect() as connection:
+        connection.begin()
+        if db.kind == "sqlite":  # Its driver sends no BEGIN before a savepoint.
+            connection.exec_driver_sql("BEGIN")
+
+        with Session(connection, join_transaction_mode="create_savepoint") as session:
+            with fenced(held, session, Account, 1) as account:
+                account.balance -= 1
+            assert account.balance == 99
+
+    assert db.balance() == 100
+
+
+def test_scoped_session_works_but_its_factory_does_not(db: Database, held: Guard) -> None:
+    factory = sessionmaker(db.engine)
+    with pytest.raises(TypeError, match="not sessionmaker"):
+        fenced(held, factory, Account, 1)
+
+    with fenced(held, scoped_session(factory), Account, 1) as account:
+        account.balance -= 1
+    assert db.balance() == 99
+
+
+def test_databases_with_equal_urls_and_their_schemas_each_get_the_token(held: Guard) -> None:
+    for _ in range(2):
+        engine = sa.create_engine("sqlite://")
+        with engine.connect() as connection:
+            connection.exec_driver_sql("ATTACH ':memory:' AS tenant")
+
+        for schema in ("main", "tenant"):
+            tenant = engine.execution_options(schema_translate_map={None: schema})
+            Account.__table__.create(tenant)
+            with Session(tenant) as session:
+                session.add(Account(id=1, balance=0))
+                session.commit()
+                with fenced(held, session, Account, 1) as account:
+                    assert account.fence == held.fencing_token
+        engine.dispose()

@@ -1,0 +1,71 @@
+"""Programs that need a process of their own."""
+
+import importlib
+import sys
+from contextlib import closing, suppress
+
+import gevent
+import redis
+from celery import Celery
+
+import fencelock
+from support import LIMIT, LONG_TTL
+
+from .holders import holder
+from .orms import ORMS
+
+KINDS = ["django", "sqlalchemy"]
+
+
+def greenlets(url: str) -> None:
+    """Runs overlapping holders of both ORMs, and prints how many withdrawals they committed."""
+
+    def withdraw(kind: str) -> int:
+        accepted = 0
+        with closing(ORMS[kind](url)) as orm:
+            for _ in range(5):
+                with holder() as held, suppress(fencelock.Lost):
+                    with orm.fenced(held, orm.models.Account, 1) as account:
+                        gevent.sleep(0.001)
+                        orm.debit(account)
+                    accepted += 1
+        return accepted
+
+    workers = [gevent.spawn(withdraw, kind) for kind in KINDS * 3]
+    print(sum(worker.get() for worker in workers))
+
+
+def celery(url: str, redis_url: str, name: str) -> None:
+    """Queues ten tasks, and runs a prefork worker. Each task's first block fails."""
+    app = Celery(broker=redis_url)
+    app.conf.task_default_queue = f"{name}:queue"
+    locks = fencelock.connect(redis_url, request_timeout=LIMIT, connect_timeout=LIMIT)
+
+    @app.task
+    def withdraw(kind: str) -> None:
+        with closing(ORMS[kind](url)) as orm, locks.lock(name, ttl=LONG_TTL) as held:
+            with suppress(KeyError), orm.fenced(held, orm.models.Account, 1) as account:
+                orm.debit(account, 50)
+                raise KeyError
+            orm.withdraw(held)
+        redis.from_url(redis_url).incr(f"{name}:done")
+
+    for kind in KINDS * 5:
+        withdraw.delay(kind)
+    app.worker_main(["worker", "--concurrency=2", "--without-mingle", "--without-gossip"])
+
+
+def import_twice(url: str) -> None:
+    for name in list(sys.modules):
+        if name.startswith("fencelock"):
+            del sys.modules[name]
+
+    for kind in KINDS:
+        second = importlib.import_module(f"fencelock.{kind}")
+        with closing(ORMS[kind](url)) as orm, holder() as held:
+            with orm.fenced(held, orm.models.Account, 1) as account:
+                orm.debit(account)
+
+            session = [orm.session] if kind == "sqlalchemy" else []
+            with second.fenced(held, *session, orm.models.Account, 1) as account:
+                orm.debit(account)
