@@ -59,7 +59,7 @@ impl Hold<'_> {
             }
             Action::Revoke => _ = run.any_client().revoke(key).await?,
             Action::SetLimit => {
-                _ = run.any_client().semaphore(key, PERMITS).set_limit(PERMITS).await?
+                _ = run.any_client().semaphore(key, PERMITS).set_limit(PERMITS).await?;
             }
             Action::Downgrade => self.downgrade().await?,
             Action::Adopt => self.adopt().await?,
