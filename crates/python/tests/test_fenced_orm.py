@@ -1,5 +1,6 @@
 """Runs the guide's fenced Django and SQLAlchemy code beside a second holder or a replica."""
 
+import asyncio
 import re
 import sqlite3
 from collections.abc import Callable, Iterator
@@ -97,8 +98,10 @@ class Shop:
 
     def charge(self, store: Redis, **names: object) -> None:
         """Calls the view, without the web server that `test_transactions` has."""
-        arguments = [None, 1] if self.framework == "django" else [1]
-        assert self._run(store, lambda scope: scope["charge"](*arguments), **names)
+        if self.framework == "django":
+            assert self._run(store, lambda scope: scope["charge"](None, 1), **names)
+        else:
+            assert self._run(store, lambda scope: asyncio.run(scope["charge"](1)), **names)
 
     def _run(self, store: Redis, call: Callable[[Scope], object], **names: object) -> bool:
         source = re.sub(r"from \S+ import Account\n", "", self.source)

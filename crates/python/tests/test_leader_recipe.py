@@ -1,6 +1,7 @@
 """Runs the manual's leader recipe on a thread, through the failures that it must survive."""
 
 import queue
+import runpy
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,7 +13,7 @@ import pytest
 import fencelock
 from examples import example_with, replace_once, save
 from servers import Redis, redis_server
-from support import LIMIT, eventually, waiting
+from support import LIMIT, LONG_TTL, eventually, waiting
 
 
 class Stop(threading.Event):
@@ -47,8 +48,10 @@ class Worker:
         recipe.begin_campaign = self.begin_campaign
         spec.loader.exec_module(recipe)
 
-        self.locks: fencelock.Client = recipe.locks
-        self.thread = threading.Thread(target=recipe.lead, args=[self.stop], daemon=True)
+        self.locks = fencelock.connect(server.url)
+        self.thread = threading.Thread(
+            target=recipe.lead, args=[self.locks, self.stop], daemon=True
+        )
 
     def begin_campaign(self) -> float:
         """Returns the wait limit."""
@@ -156,3 +159,24 @@ def test_close_ends_a_standby(worker: Worker, other: fencelock.Client) -> None:
         eventually(lambda: not worker.thread.is_alive())
 
     assert not worker.stop.pauses
+
+
+def test_stop_leader_interrupts_a_standby_and_releases_a_leader(
+    server: Redis, other: fencelock.Client, tmp_path: Path
+) -> None:
+    # With these times, neither the wait nor the lease ends by itself.
+    times = f"ttl={LONG_TTL}, wait={LONG_TTL}"
+    source = replace_once(example_with("def lead"), "ttl=10, wait=5", times)
+    start_leader = runpy.run_path(save(source, server, tmp_path))["start_leader"]
+
+    stop_leader = start_leader()
+    eventually(lambda: other.inspect("scheduler"))
+    stop_standby = start_leader()
+    eventually(lambda: waiting(other, "scheduler"))
+
+    stop_standby()
+    eventually(lambda: not waiting(other, "scheduler"))
+    assert other.inspect("scheduler")
+
+    stop_leader()
+    assert other.inspect("scheduler") is None

@@ -63,6 +63,27 @@ app = get_wsgi_application()
 urlpatterns = [path("accounts/<int:pk>/charge", charge)]
 """
 
+LOGIN = """
+from fastapi import Depends
+
+def login():
+    with Session(engine) as db:
+        return db.get_one(Account, 1)
+
+app = FastAPI(dependencies=[Depends(login)])
+app.post("/unrelated")(lambda: None)
+"""
+
+CANCEL = """
+import asyncio
+
+handlers = []
+
+@app.post("/cancel")
+async def cancel():
+    handlers[0].cancel()
+"""
+
 
 @pytest.fixture
 def shop(postgres_url: str) -> Iterator[psycopg.Connection]:
@@ -114,6 +135,7 @@ class App:
 
     def __init__(self, folder: Path, post: Callable[[str], int], pool: ThreadPoolExecutor) -> None:
         self.folder = folder
+        self.post = post
         self.charge = partial(post, "/accounts/1/charge")
         self.start_charge = partial(pool.submit, self.charge)
 
@@ -146,7 +168,7 @@ class Project:
             source = replace_once(view_with("FastAPI()"), "//localhost/shop", address)
 
         if self.framework == "fastapi-async":
-            set_up, _ = source.split("@app.post")
+            set_up, _ = source.split("def debit")
             source = set_up + example_with("create_async_engine")
 
         source = replace_once(source, "=500", f"={REFUSED} if error.reason == 'fenced' else {LOST}")
@@ -199,15 +221,15 @@ def test_waiters_may_outnumber_threads_and_connections(
     project: Project, shop: psycopg.Connection, store: Redis
 ) -> None:
     requests = FASTAPI_THREADS + 20
-    waiters = FASTAPI_THREADS if project.framework == "fastapi" else requests
-    source = project.source(is_fenced=True)
+    source = replace_once(project.source(is_fenced=True), "app = FastAPI()", LOGIN)
     source = insert_line(source, r"locks\.lock", "tempfile.mkdtemp(prefix='waiter', dir='.')")
     app = project.serve(f"import tempfile\n{source}", store)
 
     with fencelock.connect(store.url, request_timeout=LIMIT) as locks:
         with ThreadPoolExecutor(requests) as pool, locks.lock("account:1", ttl=LONG_TTL):
             statuses = [pool.submit(app.charge) for _ in range(requests)]
-            eventually(lambda: len(list(app.folder.glob("waiter*"))) >= waiters)
+            eventually(lambda: len(list(app.folder.glob("waiter*"))) == requests)
+            assert app.post("/unrelated") == 200
 
     assert {status.result() for status in statuses} == {200}
     assert balance(shop) == 100 - requests
@@ -240,6 +262,26 @@ def test_request_rolls_back_after_a_loss(
     slow_app.resume()
 
     assert slow.result() == LOST
+    assert newer.result() == 200
+    assert balance(shop) == 99
+
+
+@pytest.mark.parametrize("project", ["fastapi"], indirect=True)
+def test_thread_that_outlives_its_cancelled_handler_rolls_back(
+    project: Project, shop: psycopg.Connection, store: Redis
+) -> None:
+    source = stall_after_read(project.source(is_fenced=True))
+    source = insert_line(source, r"locks\.lock", "handlers.append(asyncio.current_task())")
+    app = project.serve(source + CANCEL, store)
+
+    cancelled = app.start_stalled_charge()
+    assert app.post("/cancel") == 200
+    assert cancelled.result() == 500
+
+    newer = app.start_charge()
+    eventually(lambda: is_blocked_on_a_row(shop))
+    app.resume()
+
     assert newer.result() == 200
     assert balance(shop) == 99
 
