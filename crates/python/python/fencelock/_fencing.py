@@ -3,6 +3,8 @@
 import logging
 from collections.abc import Hashable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from ._errors import Lost, Unsupported
@@ -52,6 +54,17 @@ class Table(Protocol[M]):
         """Marks an instance whose block has ended."""
 
 
+@dataclass
+class _Body:
+    """The code inside a block."""
+
+    held: Guard | None
+    """The block's guard, until the block ends. A task that the body started can outlive it."""
+
+
+_enclosing: ContextVar[tuple[_Body, ...]] = ContextVar("fencelock_blocks", default=())
+
+
 @contextmanager
 def block_of_one(held: Guard, table: Table[M], pk: object) -> Iterator[M]:
     with block(held, table, [pk]) as (row,):
@@ -68,6 +81,10 @@ def block(held: Guard, table: Table[M], pks: Iterable[object]) -> Iterator[list[
         )
     held.check()  # A guard keeps its token after a release, a `detach` or a fork.
 
+    # With another session, this block would wait for ever for the row lock of the enclosing one.
+    if any(body.held is held for body in _enclosing.get()):
+        raise RuntimeError("`fenced` blocks cannot be nested; use `fenced_all` for several rows")
+
     keys = _claim(held, fencing_token, table, _parse_keys(pks))
     ordered = _in_lock_order(keys)
 
@@ -78,7 +95,8 @@ def block(held: Guard, table: Table[M], pks: Iterable[object]) -> Iterator[list[
 
         rows = {key: table.load(key) for key in ordered}
         try:
-            yield [rows[key] for key in keys]
+            with _running_body(held):
+                yield [rows[key] for key in keys]
             table.flush()
         finally:
             for row in rows.values():
@@ -94,6 +112,19 @@ def block(held: Guard, table: Table[M], pks: Iterable[object]) -> Iterator[list[
                 )
 
         held.check()
+
+
+@contextmanager
+def _running_body(held: Guard) -> Iterator[None]:
+    body = _Body(held)
+    outer = _enclosing.get()
+    _enclosing.set((*outer, body))
+    try:
+        yield
+    finally:
+        body.held = None
+        # `reset` would fail if a framework ends the block in another context.
+        _enclosing.set(outer)
 
 
 def _claim(held: Guard, fencing_token: int, table: Table[M], given: list[Key]) -> list[Key]:

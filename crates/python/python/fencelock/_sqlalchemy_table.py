@@ -110,7 +110,13 @@ class Table(Generic[M]):
         if row is None:
             raise NoResultFound(f"there is no {self.model.__name__} with the key {key!r}")
 
-        setattr(instance_state(row), _ENDED, None)
+        state = instance_state(row)
+        setattr(state, _ENDED, None)
+
+        # A deferred or subclass column would be loaded later by a plain read, so check its route.
+        unloaded = state.unloaded.intersection(state.mapper.column_attrs.keys())
+        if unloaded and self._reads_elsewhere():
+            self._session.refresh(row, unloaded, with_for_update=self._locking)
         return row
 
     def flush(self) -> None:
@@ -119,6 +125,10 @@ class Table(Generic[M]):
     def forbid_saving(self, row: M, held: Guard) -> None:
         # A strong reference would keep an abandoned guard's lock held.
         setattr(instance_state(row), _ENDED, weakref.ref(held))
+
+    def _reads_elsewhere(self) -> bool:
+        bind = self._session.get_bind(self._mapper, clause=sa.select(self.model))
+        return bind is not self._primary
 
     def _connection(self) -> sa.Connection:
         return self._session.connection({"bind": self._primary})
@@ -183,18 +193,29 @@ def _autocommits(connection: sa.Connection) -> bool:
     return bool(connection.connection.autocommit)
 
 
-# This covers every model, because adding a listener is unsafe while another thread flushes.
-@sa.event.listens_for(Mapper, "before_update")
-def _refuse_late_flush(_mapper: object, _connection: object, row: object) -> None:
-    state = instance_state(row)
-    guard_reference = getattr(state, _ENDED, None)
+def _has_left_its_block(row: object) -> bool:
+    guard_reference = getattr(instance_state(row), _ENDED, None)
     if guard_reference is None:
+        return False
+
+    # A session reuses its instances, so the refusal has to end with the release. A loss does not
+    # end it, because that is when a late write does harm.
+    held: Guard | None = guard_reference()
+    return held is not None and held._is_active
+
+
+# These cover every model, because adding a listener is unsafe while another thread flushes.
+@sa.event.listens_for(Mapper, "before_update")
+def _refuse_late_update(_mapper: object, _connection: object, row: object) -> None:
+    if not _has_left_its_block(row):
         return
 
-    # A session reuses its instances, so the refusal has to end with the lock.
-    held = guard_reference()
-    if held is None or not held.is_valid:
-        return
+    session = instance_state(row).session
+    if session and session.is_modified(row, include_collections=False):
+        raise _fencing.saved_outside_block(row)
 
-    if state.session and state.session.is_modified(row, include_collections=False):
+
+@sa.event.listens_for(Mapper, "before_delete")
+def _refuse_late_delete(_mapper: object, _connection: object, row: object) -> None:
+    if _has_left_its_block(row):
         raise _fencing.saved_outside_block(row)

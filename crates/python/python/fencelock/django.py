@@ -22,6 +22,9 @@ M = TypeVar("M", bound=Model)
 
 _DECLARATION = "fence = models.BigIntegerField(default=0, editable=False)"
 
+_ALIAS = "fencelock_alias"
+"""The attribute of an instance's `_state` that has its block's alias while that is open."""
+
 _ENDED = "fencelock_ended"
 """The attribute of an instance's `_state` that has its key once its block has ended."""
 
@@ -132,18 +135,22 @@ class _Table(Generic[M]):
 
     def load(self, key: Key) -> M:
         features = connections[self._alias].features
-        locking = self._visible.select_related(None).select_for_update(
+        # A deferred field would be read later, and possibly from a replica.
+        whole_rows = self._visible.select_related(None).defer(None)
+        locking = whole_rows.select_for_update(
             of=("self",) if features.has_select_for_update_of else (),
             # PostgreSQL's plain FOR UPDATE blocks foreign-key checks, and so causes deadlocks.
             no_key=features.has_select_for_no_key_update,
         )
         row: M = locking.get(_is_row(key))
+        setattr(row._state, _ALIAS, self._alias)
         return row
 
     def flush(self) -> None:
         """Does nothing, because Django defers no writes."""
 
     def forbid_saving(self, row: M, held: Guard) -> None:
+        setattr(row._state, _ALIAS, None)
         setattr(row._state, _ENDED, row.pk)
 
 
@@ -169,7 +176,14 @@ def _owner_of_fence(model: type[Model]) -> type[Model]:
     return owner
 
 
-def _refuse_late_save(instance: Model, **_: object) -> None:
+def _refuse_unfenced_save(instance: Model, using: str | None = None, **_: object) -> None:
+    alias = getattr(instance._state, _ALIAS, None)
+    if alias is not None and using != alias:
+        raise RuntimeError(
+            f"this {type(instance).__name__} would be saved in {using!r}, outside the transaction "
+            f"of its `fenced` block; call `save(using={alias!r})`"
+        )
+
     ended = getattr(instance._state, _ENDED, None)
     # With another key, the instance is saved as another row.
     if ended is not None and ended == instance.pk:
@@ -177,4 +191,4 @@ def _refuse_late_save(instance: Model, **_: object) -> None:
 
 
 # This covers every model, because a cached instance can come from another process's block.
-pre_save.connect(_refuse_late_save, weak=False, dispatch_uid=__name__)
+pre_save.connect(_refuse_unfenced_save, weak=False, dispatch_uid=__name__)

@@ -47,7 +47,7 @@ def fenced(
 
     The block commits when it ends, and rolls back on an exception. A block that is cancelled during
     its commit may have committed. Afterwards, flushing a change to the instance raises
-    `RuntimeError` for as long as the lock is held. A pickled or copied instance has no such check.
+    `RuntimeError` until the guard is released. A pickled or copied instance has no such check.
 
     With aiosqlite, use SQLAlchemy 2.0.59 or newer. In 2.0.0, cancelling any transaction can leave
     the database locked.
@@ -62,13 +62,14 @@ def fenced(
             scoped. Bind it to a connection's open transaction only in tests, because it then
             commits nothing.
         model: The mapped class.
-        pk: The primary key, which is a tuple if it is composite.
+        pk: The primary key, which is a tuple if it is composite. With asyncpg, it must have the
+            column's type.
 
     Raises:
         Lost: The lock was lost, or the row refused the token. The block's writes are rolled back.
         NoResultFound: There is no such row.
         RuntimeError: The session is in a transaction, autocommits or sends locking reads to another
-            server, or the block overwrote `fence`.
+            server, or the block is nested or overwrote `fence`.
         TypeError: The model or its table has no 64-bit `fence`.
         Unsupported: The guard has no fencing token.
     """

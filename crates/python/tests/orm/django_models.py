@@ -100,3 +100,15 @@ class Unmigrated(models.Model):
 
     class Meta:
         db_table = "narrow"
+
+
+class WithoutBalance(models.Manager):
+    def get_queryset(self) -> models.QuerySet:
+        return super().get_queryset().defer("balance")
+
+
+class Deferred(Account):
+    objects = WithoutBalance()
+
+    class Meta:
+        proxy = True

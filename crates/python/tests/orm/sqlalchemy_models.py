@@ -98,3 +98,10 @@ class Unmigrated(Unmanaged):
     __tablename__ = "narrow"
     id: Mapped[int] = mapped_column(primary_key=True)
     fence: Mapped[int] = mapped_column(BigInteger)
+
+
+class Deferred(Unmanaged):
+    __tablename__ = "account"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    balance: Mapped[int] = mapped_column(deferred=True)
+    fence: Mapped[int] = mapped_column(BigInteger)

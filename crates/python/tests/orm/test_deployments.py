@@ -32,12 +32,14 @@ def test_pgbouncer_in_transaction_mode(db: Database, kind: str) -> None:
 
 
 @on(POSTGRES)
-def test_greenlets_lose_no_update(db: Database) -> None:
+@pytest.mark.parametrize(("is_fenced", "lost"), [(True, 0), (False, 5)])
+def test_greenlets_lose_updates_only_if_unfenced(db: Database, is_fenced: bool, lost: int) -> None:
     code = "from gevent import monkey; monkey.patch_all(); from orm import workers"
-    accepted = int(run([sys.executable, "-c", f"{code}; workers.greenlets({db.url!r})"]))
+    call = f"workers.greenlets({db.url!r}, {is_fenced})"
+    accepted = int(run([sys.executable, "-c", f"{code}; {call}"]))
 
     assert accepted > 0
-    assert db.balance() == 100 - accepted
+    assert db.balance() == 100 - accepted + lost
 
 
 @on(POSTGRES)

@@ -43,10 +43,10 @@ def route(orm: Orm, replica: Database, is_for_replica: Callable[[str], bool]) ->
 
 
 def assert_only_unfenced_updates_are_lost(orm: Orm, db: Database) -> None:
-    for _ in range(3):
-        with holder() as held:
-            orm.withdraw(held)
-    assert db.balance() == 97
+    for model in [orm.models.Account, orm.models.Deferred] * 2:
+        with holder() as held, orm.fenced(held, model, 1) as account:
+            orm.debit(account)
+    assert db.balance() == 96
 
     orm.debit(orm.read())
     orm.commit()
@@ -75,3 +75,16 @@ def test_session_that_locks_on_a_replica_is_refused(
     with pytest.raises(RuntimeError, match="on the primary"):
         orm.withdraw(held)
     assert db.fence() == 0
+
+
+@using("django")
+def test_save_that_the_router_sends_elsewhere_is_refused(
+    orm: Orm, db: Database, held: Guard, replica: Database
+) -> None:
+    with closing(Django(replica.url, "other")), override_settings(DATABASE_ROUTERS=[Router()]):
+        with orm.fenced(held, orm.models.Account, 1, using="other") as account:
+            with pytest.raises(RuntimeError, match="using='other'"):
+                orm.debit(account)
+            account.save(using="other")
+
+    assert (db.balance(), replica.balance()) == (100, 99)

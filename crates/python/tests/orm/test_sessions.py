@@ -10,6 +10,7 @@ from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from fencelock import Guard
 from fencelock.sqlalchemy import fenced
+from fencelock.testing import TestStore
 
 from .database import Database
 from .holders import holder
@@ -105,6 +106,22 @@ def test_only_a_change_of_data_updates_the_version(orm: Orm, db: Database, held:
         page.title = "New"
     with orm.fenced(held, Page, 1) as page:
         assert (page.version, page.edited) == (2, 1)
+
+
+@both
+@pytest.mark.parametrize("change", ["debit", "delete"])
+def test_late_change_is_refused_after_a_loss(orm: Orm, db: Database, change: str) -> None:
+    store = TestStore()
+    with store.hold("a") as held:
+        with orm.fenced(held, Account, 1) as account:
+            pass
+        store.lose("a")
+
+        getattr(orm, change)(account)
+        with pytest.raises(RuntimeError, match="has ended"):
+            orm.commit()
+
+    assert db.balance() == 100
 
 
 @both

@@ -2,6 +2,7 @@
 
 import importlib
 import sys
+import threading
 from contextlib import closing, suppress
 
 import gevent
@@ -17,21 +18,35 @@ from .orms import ORMS
 KINDS = ["django", "sqlalchemy"]
 
 
-def greenlets(url: str) -> None:
-    """Runs overlapping holders of both ORMs, and prints how many withdrawals they committed."""
+def greenlets(url: str, is_fenced: bool) -> None:
+    """Has holders of both ORMs read before any writes, and prints how many withdrew."""
+    kinds = KINDS * 3
+    all_have_read = threading.Barrier(len(kinds), timeout=LIMIT)
 
-    def withdraw(kind: str) -> int:
-        accepted = 0
+    def withdraw(kind: str) -> bool:
+        with closing(ORMS[kind](url)) as orm, holder() as held, suppress(fencelock.Lost):
+            try:
+                with orm.fenced(held, orm.models.Account, 1) as account:
+                    seen = account.balance
+            finally:
+                all_have_read.wait()
+
+            with orm.fenced(held, orm.models.Account, 1) as account:
+                account.balance = seen
+                orm.debit(account)
+            return True
+        return False
+
+    def withdraw_unfenced(kind: str) -> bool:
         with closing(ORMS[kind](url)) as orm:
-            for _ in range(5):
-                with holder() as held, suppress(fencelock.Lost):
-                    with orm.fenced(held, orm.models.Account, 1) as account:
-                        gevent.sleep(0.001)
-                        orm.debit(account)
-                    accepted += 1
-        return accepted
+            account = orm.read()
+            all_have_read.wait()
+            orm.debit(account)
+            orm.commit()
+        return True
 
-    workers = [gevent.spawn(withdraw, kind) for kind in KINDS * 3]
+    work = withdraw if is_fenced else withdraw_unfenced
+    workers = [gevent.spawn(work, kind) for kind in kinds]
     print(sum(worker.get() for worker in workers))
 
 
