@@ -48,10 +48,8 @@ class Worker:
         recipe.begin_campaign = self.begin_campaign
         spec.loader.exec_module(recipe)
 
-        self.locks = fencelock.connect(server.url)
-        self.thread = threading.Thread(
-            target=recipe.lead, args=[self.locks, self.stop], daemon=True
-        )
+        self.locks: fencelock.Client = recipe.locks
+        self.thread = threading.Thread(target=recipe.lead, args=[self.stop], daemon=True)
 
     def begin_campaign(self) -> float:
         """Returns the wait limit."""
@@ -161,22 +159,24 @@ def test_close_ends_a_standby(worker: Worker, other: fencelock.Client) -> None:
     assert not worker.stop.pauses
 
 
-def test_stop_leader_interrupts_a_standby_and_releases_a_leader(
+def test_stop_leader_interrupts_only_a_standby(
     server: Redis, other: fencelock.Client, tmp_path: Path
 ) -> None:
-    # With these times, neither the wait nor the lease ends by itself.
+    # With these times, no wait or lease ends by itself.
     times = f"ttl={LONG_TTL}, wait={LONG_TTL}"
     source = replace_once(example_with("def lead"), "ttl=10, wait=5", times)
-    start_leader = runpy.run_path(save(source, server, tmp_path))["start_leader"]
+    path = save(replace_once(source, "join(timeout=10)", "join()"), server, tmp_path)
+    leader = runpy.run_path(path)
+    standby = runpy.run_path(path)
 
-    stop_leader = start_leader()
-    eventually(lambda: other.inspect("scheduler"))
-    stop_standby = start_leader()
+    stop_leader = leader["start_leader"]()
+    assert leader["leading"].wait(LIMIT)
+    stop_standby = standby["start_leader"]()
     eventually(lambda: waiting(other, "scheduler"))
 
     stop_standby()
     eventually(lambda: not waiting(other, "scheduler"))
-    assert other.inspect("scheduler")
 
     stop_leader()
-    assert other.inspect("scheduler") is None
+    with leader["locks"] as still_open:
+        assert still_open.inspect("scheduler") is None

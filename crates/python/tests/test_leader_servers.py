@@ -20,9 +20,9 @@ import os
 def print(*_):
     open(f"led-{os.getpid()}", "w").close()
 
-def lead(locks, stop, campaign=lead):
+def lead(stop, campaign=lead):
     open(f"started-{os.getpid()}", "w").close()
-    campaign(locks, stop)
+    campaign(stop)
 """
 
 WSGI_APP = """
