@@ -146,10 +146,17 @@ mod tests {
     }
 
     #[test]
-    fn caller_is_alive_and_earlier_owner_of_its_pid_is_gone() {
+    fn caller_is_alive() {
+        let here = Surroundings::current().expect("a boot ID");
+        let own = process::current().expect("this process");
+        assert_eq!(here.presence(own), Presence::PerhapsAlive);
+    }
+
+    #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "uses /proc")]
+    fn earlier_owner_of_the_callers_pid_is_gone_on_linux() {
         let here = Surroundings::current().expect("Linux");
         let own = process::current().expect("Linux");
-        assert_eq!(here.presence(own), Presence::PerhapsAlive);
         let earlier = ProcessId { started: own.started - 1, ..own };
         assert_eq!(here.presence(earlier), Presence::Gone);
     }

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn start_time_distinguishes_processes_with_one_pid() {
+    fn start_time_distinguishes_processes_with_one_pid_on_linux() {
         let own = current().expect("/proc lists this process");
         assert_eq!(presence(own), Presence::PerhapsAlive);
         let earlier = ProcessId { started: own.started - 1, ..own };
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn exited_child_is_gone_before_it_is_reaped() {
+    fn exited_child_is_gone_before_it_is_reaped_on_linux() {
         let mut child = std::process::Command::new("cat")
             .stdin(std::process::Stdio::piped())
             .spawn()

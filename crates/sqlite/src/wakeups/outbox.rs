@@ -103,9 +103,7 @@ impl Notification {
                 backlog.push(self.listener, socket, bytes);
                 None
             }
-            // Linux disconnects the socket after the first refused message.
-            Err(error) if error.kind() == io::ErrorKind::NotConnected => self.offer,
-            Err(error) if is_listener_gone(&error) => self.offer,
+            Err(error) if is_listener_gone(&error) || is_disconnected(&error) => self.offer,
             _ => None,
         }
     }
@@ -120,12 +118,47 @@ impl Notification {
     }
 }
 
+/// Returns whether the system has disconnected a socket, which it does if the listener has closed.
+///
+/// After the first failed message, Linux reports `ENOTCONN` and macOS reports `EDESTADDRREQ`.
+fn is_disconnected(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ENOTCONN | libc::EDESTADDRREQ))
+}
+
 #[cfg(test)]
 mod tests {
     use fencelock_store::rt;
 
     use super::*;
     use crate::wakeups::wake_folder::SocketFile;
+
+    fn offer_is_returned_by(socket: &UnixDatagram) -> bool {
+        let token = rt::fresh_token();
+        let name = LockName::new("x").expect("a name");
+        let notification = Notification {
+            listener: ListenerId::from_u64(1),
+            wakeup: Wakeup::Turn(token),
+            offer: Some(PassOn::new(&name, token, Retain::default())),
+        };
+        notification.send(socket, &Backlog::default()).is_some()
+    }
+
+    /// An unconnected UDP socket stands in for a macOS socket whose listener has closed.
+    #[test]
+    fn offer_is_returned_after_edestaddrreq() {
+        let udp = std::net::UdpSocket::bind("127.0.0.1:0").expect("a socket");
+        let socket = UnixDatagram::from(std::os::fd::OwnedFd::from(udp));
+        let error = socket.send(&[0]).expect_err("no destination");
+        assert_eq!(error.raw_os_error(), Some(libc::EDESTADDRREQ));
+
+        assert!(offer_is_returned_by(&socket));
+    }
+
+    #[test]
+    fn offer_to_a_live_listener_is_not_returned() {
+        let (socket, _listener) = UnixDatagram::pair().expect("a socket pair");
+        assert!(!offer_is_returned_by(&socket));
+    }
 
     #[test]
     fn sockets_are_bounded_and_every_offer_to_a_dead_listener_is_returned() {
