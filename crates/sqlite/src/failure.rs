@@ -131,8 +131,10 @@ impl Failure {
         match self {
             Self::Store(error) => error,
             Self::Busy | Self::NotOpen => StoreError::unavailable(format!(
-                "sqlite:{path}: the file is busy: it was locked when the request timed out (is a \
-                 process that uses it stopped, or in a long transaction?)"
+                "sqlite:{path}: the file is busy: it was locked when the request timed out (is the \
+                 disk slow, or is a process that uses the file stopped or in a long transaction?); \
+                 to acquire on a slow disk, wait longer or raise the connect timeout \
+                 (--connect-timeout)"
             ))
             .partial(),
             Self::InUse => StoreError::unavailable(format!(

@@ -129,7 +129,9 @@ async fn busy_file_counts_as_reached_also_when_opening() {
         let by = Clock::Monotonic.now().saturating_add(Duration::from_millis(300));
         let error = store.acquire(&request, by).await.unwrap_err();
         assert!(error.is_partial() && error.is_transient(), "{lock}: {error}");
-        assert!(error.to_string().contains("the file is busy: it was locked"), "{lock}: {error}");
+        for part in ["the file is busy: it was locked", "disk", "stopped", "--connect-timeout"] {
+            assert!(error.to_string().contains(part), "{lock}: {error}");
+        }
         drop(blocker);
         assert!(is_free(&store, "a").await);
     }
