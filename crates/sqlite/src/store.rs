@@ -34,8 +34,10 @@ use crate::{
 
 /// A lock store in a file shared by the processes of one machine. Clones share a connection.
 ///
-/// Leases use the machine's monotonic clock, which stops during suspend for holders and waiters
-/// alike. A reboot does not end a lease early: a lease from an earlier boot lasts until its
+/// Leases use the machine's monotonic clock. On Linux, it stops during suspend for holders and
+/// waiters alike. On macOS, it keeps advancing, so a lease can expire while the machine sleeps.
+///
+/// A reboot does not end a lease early: a lease from an earlier boot lasts until its
 /// wall-clock expiry. A power failure can lose recent commits, including leases not bound to a
 /// process, unless the store uses [`Durability::Power`](crate::Durability), which syncs every
 /// commit. The default is WAL mode with `synchronous=NORMAL`. Fencing tokens and retention use the

@@ -16,8 +16,8 @@ pub enum Clock {
     /// Advances during system suspend, unlike `std::time::Instant` on Linux. Used for remote
     /// stores, where leases keep expiring.
     Boottime,
-    /// Pauses during system suspend. Used for local stores, where the holder and waiters are
-    /// suspended together.
+    /// Pauses during system suspend on Linux, but not on macOS. Used for local stores, where the
+    /// holder and waiters are suspended together.
     Monotonic,
     /// Advances only under a test's control.
     Manual(ManualClock),

@@ -61,7 +61,7 @@ pub fn boottime_now() -> Moment {
     Moment::from_nanos(nanos(clock_gettime(clock)))
 }
 
-/// Reads the clock that pauses during system suspend.
+/// Reads the clock that pauses during system suspend on Linux. On macOS, it keeps advancing.
 #[must_use]
 pub fn monotonic_now() -> Moment {
     Moment::from_nanos(nanos(clock_gettime(ClockId::Monotonic)))
