@@ -87,6 +87,42 @@ fn locks_can_be_sorted_filtered_and_inspected_needs_tmux() {
 
 #[test]
 #[ignore = "needs tmux"]
+fn details_follow_the_waiters_of_the_open_lock_needs_tmux() {
+    let server = RedisServer::start();
+    for fixture in [Fixture::new(), Fixture::on(&server)] {
+        let token = fixture.acquire(&["job", "--ttl=1h"]);
+        fixture.acquire(&["quiet", "--ttl=1h"]);
+        let top = Terminal::start(&fixture, "fencelock top");
+        top.expect("> job");
+        assert!(!top.press(&["Enter"]).expect("lease left").contains("waiter"));
+
+        for label in ["backup", "report"] {
+            let waiter = format!("fencelock acquire job --ttl=1h --wait=5m --label={label}; cat");
+            top.tmux(&["new-window", "-d", &waiter]);
+            top.expect(label);
+        }
+        let waiters = || -> Vec<String> {
+            let screen = top.expect("lease left");
+            screen.lines().filter(|line| line.starts_with("waiter")).map(str::to_owned).collect()
+        };
+        let both = waiters();
+        assert!(both[0].contains("backup") && both[1].contains("report"), "{both:?}");
+
+        assert_eq!(fixture.run(["release", "job", "--token", &token]).code, 0);
+        eventually(
+            LIMIT,
+            "one waiter",
+            || matches!(&waiters()[..], [only] if only.contains("report")),
+        );
+
+        top.press(&["Enter"]).expect("> job");
+        top.press(&["Down"]).expect("> quiet");
+        assert!(!top.press(&["Enter"]).expect("lease left").contains("report"));
+    }
+}
+
+#[test]
+#[ignore = "needs tmux"]
 fn long_names_keep_their_end_and_labels_use_spare_room_needs_tmux() {
     let fixture = Fixture::new();
     for number in [123, 124] {

@@ -1,6 +1,12 @@
 //! The state of the user interface, and the effect of each key.
 
-use fencelock::{LockName, admin::HolderView, store::Capabilities};
+use std::time::Instant;
+
+use fencelock::{
+    LockName,
+    admin::{DetailsView, HolderView},
+    store::Capabilities,
+};
 
 use super::actions::{Action, Request};
 use super::keys::Key;
@@ -27,6 +33,15 @@ pub(super) struct App {
     pub(super) selected: Option<(LockName, HolderView)>,
     /// The names in the last frame.
     pub(super) visible: Vec<LockName>,
+    /// The last details that were read. The user may have opened another lock during that read.
+    pub(super) details: Option<Details>,
+}
+
+/// The waiters and all the holders of one lock, which a scan does not report.
+pub(super) struct Details {
+    pub(super) name: LockName,
+    pub(super) view: DetailsView,
+    pub(super) read_at: Instant,
 }
 
 pub(super) enum Mode {
@@ -58,7 +73,12 @@ impl App {
             offset: 0,
             selected: None,
             visible: Vec::new(),
+            details: None,
         }
+    }
+
+    pub(super) fn details_of(&self, name: &LockName) -> Option<&Details> {
+        self.details.as_ref().filter(|details| details.name == *name)
     }
 
     pub(super) fn press(&mut self, key: Key) -> Option<Effect> {
@@ -117,6 +137,7 @@ impl App {
             Key::Char('\n') => {
                 if let Some((name, _)) = &self.selected {
                     self.mode = Mode::Details { name: name.clone(), scroll: 0 };
+                    self.details = None;
                 }
             }
             _ => {}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fencelock::{
     LockName,
-    admin::{HolderView, display_safe},
+    admin::{DetailsView, HolderView, Inspection, display_safe},
 };
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length};
@@ -40,15 +40,24 @@ pub(super) fn frame(frame: &mut Frame<'_>, app: &mut App) {
         Mode::Table | Mode::Filter => table(frame, app, body),
         Mode::Details { name, scroll } => {
             app.visible = vec![name.clone()];
-            app.selected = app.locks.get(name).map(|entry| (name.clone(), entry.holder.clone()));
-            let text = match &app.selected {
-                Some((name, holder)) => details(app, name, holder),
+
+            // Prefer the holder that was read with the waiters. A newer one could be among them.
+            let full = app.details_of(name).map(|details| &details.view);
+            let holder = match full.map(|full| &full.state) {
+                Some(Inspection::Held(holder)) => Some(holder),
+                Some(_) => None,
+                None => app.locks.get(name).map(|entry| &entry.holder),
+            };
+
+            let text = match holder {
+                Some(holder) => details(app, name, holder, full),
                 None => Paragraph::new(line(&format!("{name} is no longer held"))),
             };
             frame.render_widget(text.scroll((*scroll, 0)), body);
+            app.selected = holder.map(|holder| (name.clone(), holder.clone()));
         }
         Mode::Confirm(request) => {
-            frame.render_widget(details(app, &request.name, &request.holder), body);
+            frame.render_widget(details(app, &request.name, &request.holder, None), body);
         }
     }
 }
@@ -93,8 +102,13 @@ fn question(request: &Request) -> String {
     }
 }
 
-fn details(app: &App, name: &LockName, holder: &HolderView) -> Paragraph<'static> {
-    let text = view::show(name, holder, None, app.capabilities.dialect, &app.store);
+fn details(
+    app: &App,
+    name: &LockName,
+    holder: &HolderView,
+    full: Option<&DetailsView>,
+) -> Paragraph<'static> {
+    let text = view::show(name, holder, full, app.capabilities.dialect, &app.store);
     let lines: Text<'_> = format!("\n{text}").lines().map(line).collect();
     Paragraph::new(lines).wrap(Wrap { trim: false })
 }

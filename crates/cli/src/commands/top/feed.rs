@@ -7,10 +7,10 @@ use std::cell::RefCell;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use fencelock::Client;
+use fencelock::{Client, Error, LockName};
 use tokio::time::sleep;
 
-use super::app::App;
+use super::app::{App, Details, Mode};
 use crate::commands::ls::is_listed;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -89,23 +89,23 @@ async fn round_trip(client: &Client, prefix: &[u8]) -> Duration {
     fastest
 }
 
-/// Reads each visible row about once a second.
+/// Reads each visible row, or the open details, about once a second.
 pub(super) async fn refresh(client: &Client, app: &RefCell<App>) -> Infallible {
     loop {
         let visible = app.borrow().visible.clone();
         let mut has_failed = false;
         for name in visible {
-            let read_at = app.borrow().locks.get(&name).map(|entry| entry.read_at);
-            if read_at.is_some_and(|read_at| read_at.elapsed() < INTERVAL) {
-                continue;
-            }
+            let shows_details =
+                matches!(&app.borrow().mode, Mode::Details { name: open, .. } if *open == name);
+            let result = if shows_details {
+                refresh_details(client, app, name).await
+            } else {
+                refresh_row(client, app, name).await
+            };
 
-            match client.inspect(&name).await {
-                Ok(state) => app.borrow_mut().locks.update(name, state),
-                Err(error) => {
-                    app.borrow_mut().read_error = Some(error.to_string());
-                    has_failed = true;
-                }
+            if let Err(error) = result {
+                app.borrow_mut().read_error = Some(error.to_string());
+                has_failed = true;
             }
         }
 
@@ -115,4 +115,27 @@ pub(super) async fn refresh(client: &Client, app: &RefCell<App>) -> Infallible {
         let pause = if has_failed { INTERVAL } else { INTERVAL / 4 };
         sleep(pause).await;
     }
+}
+
+async fn refresh_row(client: &Client, app: &RefCell<App>, name: LockName) -> Result<(), Error> {
+    if app.borrow().locks.get(&name).is_some_and(|entry| entry.read_at.elapsed() < INTERVAL) {
+        return Ok(());
+    }
+
+    let state = client.inspect(&name).await?;
+    app.borrow_mut().locks.update(name, state);
+    Ok(())
+}
+
+async fn refresh_details(client: &Client, app: &RefCell<App>, name: LockName) -> Result<(), Error> {
+    // The row's age would not do, because the scan can keep the row fresh.
+    if app.borrow().details_of(&name).is_some_and(|details| details.read_at.elapsed() < INTERVAL) {
+        return Ok(());
+    }
+
+    let view = client.details(&name).await?;
+    let mut app = app.borrow_mut();
+    app.locks.update(name.clone(), view.state.clone());
+    app.details = Some(Details { name, view, read_at: Instant::now() });
+    Ok(())
 }
