@@ -6,6 +6,8 @@
 #![deny(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[doc(hidden)]
+pub mod authorities;
 mod capabilities;
 mod clock;
 mod compat;

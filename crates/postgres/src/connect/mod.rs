@@ -43,6 +43,11 @@ impl Connector {
         config.provider = config.provider.map(|provider| provider.for_store());
         let resolvers = config.hosts.iter().map(Resolver::new).collect();
 
+        let uses_tcp = config.hosts.iter().any(|host| host.socket().is_none());
+        if uses_tcp {
+            tls::preload(&config.tls);
+        }
+
         Self {
             config,
             resolvers,

@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use fencelock_store::authorities;
 use rustls::{
     ALL_VERSIONS, CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys,
     ProtocolVersion, RootCertStore, SignatureScheme,
@@ -61,6 +62,18 @@ pub(super) fn settings(tls: &Tls) -> Result<ClientConfig, String> {
     settings.enable_sni = tls.sends_name;
     settings.alpn_protocols = vec![b"postgresql".to_vec()];
     Ok(settings)
+}
+
+/// Reads the system's authorities before any deadline or fork, if they are needed and will be
+/// cached. After a failure, the first connection reads again and reports it.
+pub(super) fn preload(tls: &Tls) {
+    if tls.roots == Roots::System && authorities::are_cached() {
+        system_roots();
+    }
+}
+
+fn system_roots() -> Vec<CertificateDer<'static>> {
+    authorities::system(|| rustls_native_certs::load_native_certs().certs)
 }
 
 /// Pairs the client's certificate `chain` with its private key.
@@ -144,7 +157,7 @@ impl Verifier {
         let algorithms = provider.signature_verification_algorithms;
 
         let roots = match &tls.roots {
-            Roots::System => Some(rustls_native_certs::load_native_certs().certs),
+            Roots::System => Some(system_roots()),
             Roots::Given(pem) => load(pem.as_ref(), "certificate")?,
         };
         let Some(roots) = roots else {

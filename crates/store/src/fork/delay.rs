@@ -24,6 +24,7 @@ const PRIORITY: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 // A fork closes the gates in this order. A thread inside one may enter only later ones.
+static AUTHORITIES: Gate = Gate(AtomicU64::new(0));
 static LOOKUPS: Gate = Gate(AtomicU64::new(0));
 static SQLITE: Gate = Gate(AtomicU64::new(0));
 static POOL: Gate = Gate(AtomicU64::new(0));
@@ -114,6 +115,12 @@ pub fn delay() -> Delay {
     BRIEF.enter()
 }
 
+/// Delays forks while the system's certificate authorities are read. That is slow, so this gate
+/// closes first, while renewals can still pass the others.
+pub(crate) fn delay_for_authorities() -> Delay {
+    AUTHORITIES.enter()
+}
+
 /// Delays forks briefly during a lookup of a host or user, which takes locks in libc.
 pub fn delay_for_lookup() -> Delay {
     LOOKUPS.enter()
@@ -180,6 +187,7 @@ pub fn spawn(
 }
 
 pub(super) fn close_gates() {
+    AUTHORITIES.close(LIMIT);
     LOOKUPS.close(SHORT_LIMIT);
     // A callback that forks, such as a log subscriber, cannot wait for its own caller.
     let sqlite_limit = if IN_SQLITE.get() { Duration::ZERO } else { LIMIT };
@@ -189,12 +197,13 @@ pub(super) fn close_gates() {
 }
 
 pub(super) fn open_gates() {
-    for gate in [&BRIEF, &POOL, &SQLITE, &LOOKUPS] {
+    for gate in [&BRIEF, &POOL, &SQLITE, &LOOKUPS, &AUTHORITIES] {
         gate.0.fetch_sub(Gate::FORKING, SeqCst);
     }
 }
 
 pub(super) fn reset_gates() {
+    AUTHORITIES.reset();
     LOOKUPS.reset();
     POOL.reset();
     BRIEF.reset();

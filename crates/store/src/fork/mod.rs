@@ -16,7 +16,7 @@ mod descriptors;
 mod statics;
 mod sys;
 
-pub(crate) use self::delay::delay_for_pool;
+pub(crate) use self::delay::{delay_for_authorities, delay_for_pool};
 pub use self::{
     delay::{
         Delay, SqliteDelay, delay, delay_for_lookup, delay_for_sqlite, delay_until_thread_ends,

@@ -5,6 +5,7 @@
 //!
 //! Trust roots come from one file or from the system (about 3 ms in the connect task for Debian's
 //! 145). Files are reloaded for each connection, so the next one picks up a renewed certificate.
+//! Outside Linux, [`authorities`] caches the system's roots.
 
 mod aliases;
 mod failure;
@@ -14,7 +15,7 @@ mod pinned;
 
 use std::{borrow::Cow, sync::Arc};
 
-use fencelock_store::{Outcome, StoreError, StoreErrorKind};
+use fencelock_store::{Outcome, StoreError, StoreErrorKind, authorities};
 use rustls::{
     ClientConfig, RootCertStore,
     client::WebPkiServerVerifier,
@@ -107,6 +108,7 @@ impl Tls {
 
         let authorities = match &self.ca {
             Some(pem) => pem.read(certificates_in)?,
+            None if self.accepts_any => Vec::new(),
             None => system()?,
         };
         let pins = if self.ca.is_some() { authorities.clone() } else { Vec::new() };
@@ -207,12 +209,18 @@ fn is_key_of(certificate: &[u8], key: &dyn SigningKey) -> bool {
 
 /// The authorities that the system trusts.
 fn system() -> Result<Chain, String> {
-    let found = rustls_native_certs::load_native_certs();
-    match found.errors.first() {
-        Some(error) if found.certs.is_empty() => {
+    let mut errors = Vec::new();
+    let certificates = authorities::system(|| {
+        let found = rustls_native_certs::load_native_certs();
+        errors = found.errors;
+        found.certs
+    });
+
+    match errors.first() {
+        Some(error) if certificates.is_empty() => {
             Err(format!("cannot read the system's CA certificates: {error}"))
         }
-        _ => Ok(found.certs),
+        _ => Ok(certificates),
     }
 }
 

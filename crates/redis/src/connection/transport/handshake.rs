@@ -26,7 +26,8 @@ use crate::{
     protocol::script::Script,
 };
 
-/// Validates the URL's TLS files without connecting.
+/// Validates the URL's TLS files without connecting. Where the system's authorities are cached, this
+/// also reads them before any deadline or fork.
 pub(crate) fn check(url: &RedisUrl, endpoint: &Endpoint, at: &str) -> Result<(), Failure> {
     security(url, endpoint, at).map(drop)
 }
