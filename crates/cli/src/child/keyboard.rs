@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 static WAS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// Records a signal that the kernel generated. This is async-signal-safe.
+/// Records a signal that came from the terminal. This is async-signal-safe.
 pub(super) fn record(signal: i32) {
     if signal == libc::SIGINT {
         WAS_INTERRUPTED.store(true, Ordering::Relaxed);

@@ -1,5 +1,6 @@
 //! After a command exits by itself, its group may finish under the lock for one grace period.
 
+use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
@@ -21,7 +22,10 @@ const WARNING: &str = "output may be incomplete";
 
 fn start(fixture: &Fixture, command: &str, options: &[&str]) -> (Process, u32) {
     let words = [&[command, "job"], options, &["--", "bash", "-c", SCRIPT]].concat();
-    (fixture.start(words), helper(fixture))
+    let mut wrapper = fixture.command(words);
+    // In the foreground of a developer's terminal, the portable code would take INT for `^C`.
+    wrapper.process_group(0);
+    (Process::spawn(wrapper), helper(fixture))
 }
 
 fn helper(fixture: &Fixture) -> u32 {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use fencelock_testkit::eventually;
+use rustix::process::{Pid, Signal, kill_process_group};
 
 use self::Step::{Await, Create, See, Type};
 use crate::support::terminal::Terminal;
@@ -310,6 +311,35 @@ fn ctrl_c_during_the_wait_ends_a_script() {
     };
     let found = observe(&case, "fencelock run job --");
     assert_eq!((found.get("next"), found["status"].as_str()), (None, "130\n"));
+}
+
+/// Sends INT with `kill` to a script whose `run` is waiting, and returns whether the script went on.
+fn script_continues_after_kill(line: &'static str) -> bool {
+    let job = "fencelock acquire job --ttl=5m; echo $$ > group; $LOCK true; touch next";
+    let case = Case { line, job, steps: &[See("waiting")], ..PLAIN };
+    let (fixture, terminal) = start(&case, "fencelock run job --");
+
+    let group = fs::read_to_string(fixture.path("group")).unwrap();
+    let group = Pid::from_raw(group.trim().parse().unwrap()).unwrap();
+    kill_process_group(group, Signal::INT).unwrap();
+
+    terminal.type_in("wait; echo obser''ved\n");
+    terminal.shows("observed");
+    fixture.path("next").exists()
+}
+
+/// This is how macOS delivers `^C`.
+#[test]
+fn int_from_a_process_counts_as_typed_in_the_foreground_only_in_the_portable_code() {
+    let is_portable = std::env::var_os("TEST_FENCELOCK_PORTABLE").is_some();
+    for line in ["bash job", "bash job < /dev/null > out"] {
+        assert_eq!(script_continues_after_kill(line), !is_portable, "{line}");
+    }
+}
+
+#[test]
+fn int_in_the_background_does_not_count_as_typed() {
+    assert!(script_continues_after_kill("bash job &"));
 }
 
 #[test]

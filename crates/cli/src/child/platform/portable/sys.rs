@@ -4,6 +4,7 @@
 use std::ffi::{c_int, c_void};
 use std::io::{self, PipeWriter};
 use std::os::fd::IntoRawFd;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::{mem, ptr};
 
@@ -11,12 +12,18 @@ use rustix::process::Signal;
 
 use crate::child::keyboard;
 use crate::child::sys::{check, set_of};
+use crate::child::terminal::Terminal;
 
 static PIPE: AtomicI32 = AtomicI32::new(-1);
+/// The controlling terminal, if there is one.
+static TERMINAL: OnceLock<Terminal> = OnceLock::new();
 
 /// Installs the handler for `signals`. `pipe` must be non-blocking, and is never closed.
 pub(super) fn write_signals_to(pipe: PipeWriter, signals: &[Signal]) -> io::Result<()> {
     PIPE.store(pipe.into_raw_fd(), Ordering::Release);
+    if let Some(terminal) = Terminal::open() {
+        TERMINAL.get_or_init(|| terminal);
+    }
 
     // SAFETY: all-zero is a valid `sigaction`.
     let mut action: libc::sigaction = unsafe { mem::zeroed() };
@@ -32,15 +39,16 @@ pub(super) fn write_signals_to(pipe: PipeWriter, signals: &[Signal]) -> io::Resu
 }
 
 extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
+    // macOS names the terminal emulator as the sender of `^C`, so it looks like any `kill`. The
+    // terminal may be lent before the pipe is read, so ask now, which neither locks nor allocates.
+    if signal == libc::SIGINT && TERMINAL.get().is_some_and(Terminal::is_ours) {
+        keyboard::record(signal);
+    }
+
     // While a command runs, the wrapper sends itself only these two.
     let may_be_own = matches!(signal, libc::SIGPIPE | libc::SIGTSTP);
     // SAFETY: the kernel passes a valid `info`; getpid and write are async-signal-safe.
     unsafe {
-        let is_from_kernel = (*info).si_pid() == 0;
-        if is_from_kernel {
-            keyboard::record(signal);
-        }
-
         let is_own = may_be_own && (*info).si_pid() == libc::getpid();
         if !is_own {
             let [low_byte, ..] = signal.to_le_bytes();
