@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use fencelock::{
     Client, Error, Guard, LossReason, Mutex, Released, RwLock, Semaphore, Wait,
-    sync::{Moment, Names, Permit, ReadGuard},
+    sync::{LeaseState, Moment, Names, Permit, ReadGuard},
     token::Token,
 };
 
@@ -168,6 +168,10 @@ impl AnyGuard {
 
     pub(crate) fn validity_left(&self) -> Duration {
         each!(self, guard => guard.validity_left())
+    }
+
+    pub(crate) fn state(&self) -> LeaseState {
+        each!(self, guard => guard.state())
     }
 
     pub(crate) fn is_valid(&self) -> bool {

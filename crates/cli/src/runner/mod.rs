@@ -14,10 +14,12 @@ mod heartbeat;
 mod job;
 mod lease;
 mod lookup;
+mod refusal;
 mod release;
 mod timing;
 
 pub(crate) use job::{Ended, Grant, Job, Runner};
+pub(crate) use refusal::Refusal;
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -62,6 +64,7 @@ pub(crate) fn with_runner(
             release_problem: Cell::new(None),
             heartbeat: Heartbeat::from_environment(),
             grant: Cell::new(None),
+            refusal: Cell::new(None),
         };
 
         let end = tokio::select! {

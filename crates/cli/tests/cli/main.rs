@@ -40,6 +40,7 @@ mod passwords;
 mod postgres;
 mod quorum;
 mod redis;
+mod refused_renewals;
 mod released;
 mod revoke;
 mod sentinel;

@@ -72,7 +72,7 @@ impl Election {
         mut work: impl FnMut(Leading) -> ControlFlow<T>,
     ) -> Result<T, Error> {
         let info: Arc<str> = Arc::from(info.into());
-        let campaigns = Campaigns::new(&self.inner, &info);
+        let mut campaigns = Campaigns::new(&self.inner, &info);
 
         loop {
             let guard = self.driver.wait(campaigns.won()).unwrap_or_else(Result::in_child)?;
@@ -117,7 +117,7 @@ impl Election {
         mut work: impl FnMut(Leading) -> ControlFlow<T>,
     ) -> Result<Option<T>, Error> {
         let info: Arc<str> = Arc::from(info.into());
-        let campaigns = Campaigns::new(&self.inner, &info);
+        let mut campaigns = Campaigns::new(&self.inner, &info);
 
         loop {
             let campaign = async {

@@ -240,7 +240,11 @@ impl LeaseCell {
             let is_superseded = sent < tracked.lease.last_success();
             if !is_superseded && now < tracked.lease.deadline() {
                 tracked.lease.handle_renewal_failed(now);
-                tracked.renewal_error = Some(error.with_hint("the lease was not extended"));
+
+                let earlier = tracked.renewal_error.as_ref();
+                if !earlier.is_some_and(|earlier| earlier.explains(&error)) {
+                    tracked.renewal_error = Some(error.with_hint("the lease was not extended"));
+                }
             }
         });
     }

@@ -363,6 +363,12 @@ impl Error {
         self.store_error().is_some_and(StoreError::is_refusal)
     }
 
+    /// Returns `true` if this error is the likely cause of a `later` timeout. With Sentinel or
+    /// Cluster, a request retries a provider's rejected password until it is overdue.
+    pub(crate) fn explains(&self, later: &Self) -> bool {
+        later.is_unknown() && self.store_error().is_some_and(StoreError::is_login_rejected)
+    }
+
     pub(crate) fn store_error(&self) -> Option<&StoreError> {
         self.0.source.as_deref()
     }

@@ -165,6 +165,9 @@ impl Election {
     /// resigning. Spawned tasks are not cancelled, so keep them in a collection that aborts them on
     /// drop. Blocking code must check [`Leading::is_leader`].
     ///
+    /// If a term expires because its renewals were refused, as after a password change, the
+    /// candidate logs a warning and leaves the lock free for two seconds, so that another can win.
+    ///
     /// Use [`Election::lead_until`] in a program that shuts down gracefully.
     ///
     /// # Errors

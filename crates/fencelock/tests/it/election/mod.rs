@@ -6,3 +6,4 @@ mod lead_until;
 mod model;
 mod observe;
 mod real_stores;
+mod refused;
