@@ -17,6 +17,7 @@ mod refusals;
 mod role_settings;
 mod round_trips;
 mod single_statement;
+mod slow_commits;
 mod slow_requests;
 mod support;
 mod table;
