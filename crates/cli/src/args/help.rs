@@ -123,10 +123,13 @@ Processes that COMMAND leaves in its group are stopped as under `run`, but get
 at most 1s before their TERM if COMMAND has failed.
 
 A store error at start-up is fatal (69 or 77). After that, a candidate waits
-for the store to recover. Library observers see --meta info=VALUE as the
-leader's info, which cannot change during a term. The fencing token numbers the
-term. `elect` rejects the flags for read locks and semaphores, and ignores those
-settings in the environment or a file.
+for the store to recover. A refused login still ends a standby, or a leader
+whose term it costs, unless the password comes from a file or command.
+
+Library observers see --meta info=VALUE as the leader's info, which cannot
+change during a term. The fencing token numbers the term. `elect` rejects the
+flags for read locks and semaphores, and ignores those settings in the
+environment or a file.
 
 {ENVIRONMENT}"
     ))

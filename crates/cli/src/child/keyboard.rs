@@ -2,6 +2,7 @@
 //!
 //! After `^C`, Bash continues a script unless the current program dies of INT. Exit code 130 is not
 //! enough. A program that sends INT with `kill` expects that exit code, so the sender matters.
+//! The portable code cannot tell the sender, and asks whether this process has the terminal.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

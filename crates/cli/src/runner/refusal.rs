@@ -12,11 +12,13 @@ use fencelock::{
     sync::{LeaseState, Moment},
 };
 
+use crate::base::failure::Failure;
+use crate::locking::context::{CLOSE_WITHIN, Context, close_within};
 use crate::locking::guard::AnyGuard;
 
 /// The refused renewal that cost a holder its lease.
 pub(crate) struct Refusal {
-    pub(crate) error: Error,
+    error: Error,
     /// When the lease expires in the store, which may refuse the release too.
     pub(crate) lease_end: Moment,
 }
@@ -29,9 +31,8 @@ impl Refusal {
             return None;
         }
 
-        // An untrusted server and a missing database are `Config` errors.
         let error = guard.renewal_error()?;
-        if !matches!(error.kind(), ErrorKind::Denied | ErrorKind::Config) {
+        if !is_refusal(&error) {
             return None;
         }
 
@@ -44,4 +45,24 @@ impl Refusal {
     pub(crate) fn may_be_transient(&self) -> bool {
         self.error.retry() == RetryAdvice::Later
     }
+
+    /// Fails if the store refuses a new connection.
+    ///
+    /// A renewal's error is not enough, because it may have been a brief refusal beside an outage.
+    pub(crate) async fn check_new_login(context: &Context) -> Result<(), Failure> {
+        let client = context.store.open()?;
+        client.warm_up().await;
+        let login = client.connect_now().await;
+        close_within(client, CLOSE_WITHIN).await;
+
+        match login {
+            Err(error) if is_refusal(&error) => Err(context.failure(&error)),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn is_refusal(error: &Error) -> bool {
+    // An untrusted server and a missing database are `Config` errors.
+    matches!(error.kind(), ErrorKind::Denied | ErrorKind::Config)
 }

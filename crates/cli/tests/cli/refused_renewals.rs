@@ -69,7 +69,10 @@ fn assert_ends(fixture: &Fixture, mut stale: Process, code: i32) {
 /// Asserts that the candidate pauses, and leads again once its file has the new password.
 fn assert_pauses_and_recovers(fixture: &Fixture, mut stale: Process) {
     wait_for_stderr(&mut stale, "campaigning again");
-    assert!(stale.stderr().contains("campaigning again in "), "{}", stale.stderr());
+    let log = stale.stderr();
+    let announcement = log.lines().find(|line| line.contains("campaigning again in "));
+    // The ordinary first pause is a matter of milliseconds.
+    assert!(announcement.is_some_and(|line| !line.ends_with("ms")), "{log}");
 
     let terms = fixture.read("terms").lines().count();
     fixture.write("password", "new");
@@ -193,6 +196,30 @@ fn forced_release_after_a_brief_refusal_causes_no_pause() {
     set_password(&servers, "old");
     wait_for_stderr(&mut leader, "campaigning again\n");
     await_terms(&fixture, 2);
+}
+
+#[test]
+fn refusal_that_ends_with_the_term_does_not_end_elect() {
+    let (fixture, servers, url) = single_server(POLLING);
+    set_password(&servers, "old");
+    let script = "trap '' TERM; echo term >>terms; until [ -e restored ]; do sleep 0.05; done";
+    let flags = ["elect", "job", "--ttl=15s", "--grace=7s", "--", "sh", "-c", script];
+    let mut command = fixture.command(flags);
+    command.env("FENCELOCK_STORE", url.replace("://", "://app:old@"));
+
+    let token = fixture.acquire(&["job", "--ttl=30s"]);
+    let mut leader = Process::spawn(command);
+    wait_for_stderr(&mut leader, "waiting for lock `job`");
+    set_password(&servers, "new");
+    assert_eq!(fixture.run(["release", "job", "--token", &token]).code, 0);
+
+    wait_for_stderr(&mut leader, "cannot renew");
+    set_password(&servers, "old");
+    fixture.write("restored", "");
+
+    let ended = finish(&mut leader);
+    assert_eq!(ended.code, 0, "{ended:?}");
+    assert_eq!(fixture.read("terms"), "term\nterm\n");
 }
 
 #[test]
