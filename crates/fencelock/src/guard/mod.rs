@@ -180,6 +180,8 @@ impl Guard {
     }
 
     /// Returns why the last renewal failed, or `None` if it succeeded or none has finished.
+    ///
+    /// A timeout does not replace a rejected login, because retrying that login can be its cause.
     #[must_use]
     pub fn renewal_error(&self) -> Option<Error> {
         let error = self.cell.renewal_error()?;

@@ -83,7 +83,10 @@ def block(held: Guard, table: Table[M], pks: Iterable[object]) -> Iterator[list[
 
     # With another session, this block would wait for ever for the row lock of the enclosing one.
     if any(body.held is held for body in _enclosing.get()):
-        raise RuntimeError("`fenced` blocks cannot be nested; use `fenced_all` for several rows")
+        raise RuntimeError(
+            "`fenced` blocks cannot be nested; end the first block before the next, or use "
+            "`fenced_all` for several rows"
+        )
 
     keys = _claim(held, fencing_token, table, _parse_keys(pks))
     ordered = _in_lock_order(keys)

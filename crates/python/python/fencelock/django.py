@@ -56,7 +56,8 @@ def fenced(
         held: The guard of the lock that protects the row.
         model: The model, whose default manager loads the row.
         pk: The primary key, which is a tuple if it is composite.
-        using: The database's alias. The default is the router's choice for writes.
+        using: The database's alias. The default is the router's choice for writes. If you choose
+            another, pass it to `save` and `delete` too, which would otherwise ask the router.
 
     Raises:
         Lost: The lock was lost, or the row refused the token. The block's writes are rolled back.
