@@ -139,8 +139,10 @@ fn libraries_have_no_static_locks() {
             let statics = code.split(" static ").skip(1).chain(code.split("\nstatic ").skip(1));
             for item in statics.filter_map(|rest| rest.split(['=', '.']).next()?.split_once(':')) {
                 let (name, kind) = (item.0, item.1.trim());
+                // A `OnceBox` is only an atomic pointer, but its value could be a lock.
+                let value = kind.trim_start_matches("OnceBox<");
                 let locks =
-                    ["Mutex", "Lock<", "Once", "Condvar"].iter().any(|it| kind.contains(it));
+                    ["Mutex", "Lock<", "Once", "Condvar"].iter().any(|it| value.contains(it));
                 assert!(
                     !locks || kind.starts_with("PerProcess<"),
                     "{path}: use `fork::PerProcess` or `fork::Lazy` for {name}"
