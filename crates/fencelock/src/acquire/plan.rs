@@ -3,6 +3,7 @@
 //! Invalid names, TTLs and other settings are rejected here, before any request is sent.
 
 mod claim;
+mod passing;
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +13,8 @@ use fencelock_core::{
 };
 use fencelock_store::{Capabilities, rt};
 
-use super::{options::LockOptions, passing::Passing};
+pub(super) use self::passing::Passing;
+use super::options::LockOptions;
 use crate::{
     engine::{Context, checked_ttl},
     guard::Guard,

@@ -9,7 +9,7 @@ use fencelock_store::{Reply, StoreError, StoreErrorKind};
 
 use super::PendingAcquire;
 use crate::{
-    acquire::{passing::Passing, result::AttemptResult},
+    acquire::{plan::Passing, result::AttemptResult},
     engine::Response,
     guard::Guard,
     lease::{Granted, LeaseCell, LeaseInfo, StrayCopies},

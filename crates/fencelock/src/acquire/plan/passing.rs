@@ -9,8 +9,7 @@
 
 use fencelock_core::Mode;
 
-use super::options::LockOptions;
-use crate::{lease::Policy, types::Renew};
+use crate::{acquire::options::LockOptions, lease::Policy, types::Renew};
 
 /// What a call may share with its client's other calls for the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
