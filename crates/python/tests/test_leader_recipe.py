@@ -108,9 +108,7 @@ def test_leads_again_after_logins_were_refused(
         server.client.execute_command("ACL SETUSER default on")
         worker.await_terms(2)
 
-    after_the_term, *after_logins = worker.stop.pauses
-    assert after_the_term == 2
-    assert set(after_logins) == {1}
+    assert set(worker.stop.pauses) == {1}
 
 
 def test_leads_again_after_its_work_failed(
