@@ -152,6 +152,9 @@ async fn enter(
 
 /// Waits for a slot. A re-entrant waiter needs none while its owner holds the lock, because the
 /// tasks ahead of it are waiting for that owner.
+///
+/// A dropped guard is released in the background. An owner that locks again at once can therefore
+/// still appear to hold the lock, and pass the tasks that wait for a slot.
 async fn wait_or_reenter(
     wait: &mut WaitState<'_>,
     handle: &SlotHandle<Queue>,

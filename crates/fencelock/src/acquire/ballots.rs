@@ -11,6 +11,10 @@
 //! blocking lease should expire, or at the queue heartbeat if that is sooner. A waiter that cannot
 //! subscribe polls.
 //!
+//! An entry's lifetime follows the round trip before its request, and the timer follows the one
+//! after it. If the quorum suddenly becomes very slow, the entry can therefore expire first. The
+//! waiter then misses its wakeup and sleeps for up to the holder's TTL, while others take the lock.
+//!
 //! # Colliding ballots
 //!
 //! A *ballot* is one attempt to get the lock from a majority. A waiter that no majority has woken

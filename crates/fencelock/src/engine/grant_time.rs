@@ -1,6 +1,8 @@
 //! Measures how long the store takes for a grant, which decides the time that a short wait gets.
 //!
 //! A grant can be much slower than other replies, because only a grant must be durable.
+//! A re-entrant grant on a quorum can take two round trips, so its client can exceed a wait limit
+//! by eight round trips instead of four.
 //!
 //! Each acquire that is granted in its reply is a sample. A hand-off is not, because its duration
 //! depends on the previous holder. Concurrent samples count as one round. Once there are two
@@ -11,7 +13,8 @@
 //! call waits for 1 ms. Each attempt is cut off at the overrun of 100 ms, so no grant is ever
 //! measured. The client then sends a *probe*, a release that changes nothing. If the store answers,
 //! it is slow rather than frozen, and the attempt becomes a sample. Within four such samples the
-//! overrun doubles to 200 ms, and calls succeed.
+//! overrun doubles to 200 ms, and calls succeed. Several stalls or lost replies in a row have the
+//! same effect.
 //!
 //! Only one probe runs at a time, and slow grants add at most one configured request timeout to the
 //! overrun. One prompt grant in a reply resets the estimate. That may never happen on a contended

@@ -15,9 +15,10 @@ pub(crate) enum Contact {
     Answered,
     /// The address is right, but the store has only denied or refused requests.
     Reached,
-    /// A server has seemed busy, as while it starts. It may still turn out to be a standby.
+    /// A server has seemed busy, as while it starts, its pool is full or a cluster node is down. It
+    /// may still turn out to be a standby.
     Busy,
-    /// A request has succeeded, even if only a read or a clean-up.
+    /// A request has succeeded, even if only a read or a clean-up. A login alone may not count.
     Served,
     /// An acquire has found another holder, so the store grants locks.
     SawHolder,

@@ -1,4 +1,7 @@
 //! Releases a lease on all nodes, retrying until each has replied.
+//!
+//! The retries end after the maximum TTL. They can last that long if a client's first call times
+//! out on a distant quorum: it has not measured the round trip, so it can miss every reply.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Extends the short lease of a hand-off before its caller starts work, unless the keeper can.
+//!
+//! The claim must last until the reply to that renewal. If it arrives too late for that, its waiter
+//! rejoins at the back of the queue.
 
 use std::time::Duration;
 
