@@ -122,9 +122,9 @@ Ctrl-C again during the delay, which then lasts at least 2s.
 Processes that COMMAND leaves in its group are stopped as under `run`, but get
 at most 1s before their TERM if COMMAND has failed.
 
-A store error at start-up is fatal (69 or 77). After that, a candidate waits
-for the store to recover. A refused login still ends a standby, or a leader
-whose term it costs, unless the password comes from a file or command.
+A store error at start-up is fatal (64, 69, 77 or 78). After that, a candidate
+waits for the store to recover. A refused login still ends a standby, or a
+leader whose term it costs, unless the password comes from a file or command.
 
 Library observers see --meta info=VALUE as the leader's info, which cannot
 change during a term. The fencing token numbers the term. `elect` rejects the

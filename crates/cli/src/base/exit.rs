@@ -9,7 +9,8 @@ use fencelock::ErrorKind;
 pub(crate) enum Exit {
     /// `show`: the lock is free.
     Free = 1,
-    /// A flag, value or name is invalid, or the operation is unsupported.
+    /// A flag, value or name is invalid, the operation is unsupported, or `--store` names a missing
+    /// database.
     Usage = 64,
     /// The store is unreachable or full, or the outcome is unknown.
     Unavailable = 69,
@@ -19,7 +20,7 @@ pub(crate) enum Exit {
     Busy = 75,
     /// Authentication failed, or a permission is missing.
     Denied = 77,
-    /// An environment variable or a configuration file is wrong.
+    /// An environment variable or a configuration file is wrong, or names a missing database.
     Config = 78,
     /// The lock was lost.
     Lost = 79,
@@ -62,7 +63,8 @@ pub(crate) const TABLE: &[(&str, &str)] = &[
     ("1", "show: the lock is free; doctor: a check failed"),
     (
         "64",
-        "invalid flag, value or name; unsupported operation; or names in\ndifferent Cluster slots",
+        "invalid flag, value or name; unsupported operation; names in different\n\
+         Cluster slots; or --store names a missing database",
     ),
     ("69", "store unreachable, full or too slow; no quorum; or unknown outcome"),
     ("70", "internal error, or the output could not be written"),
@@ -73,7 +75,8 @@ pub(crate) const TABLE: &[(&str, &str)] = &[
     ("77", "authentication failed or permission denied"),
     (
         "78",
-        "invalid environment variable or configuration file; or a quorum named\nthere has recorded another maximum TTL",
+        "invalid environment variable or configuration file; or it names a\n\
+         missing database, or a quorum that has recorded another maximum TTL",
     ),
     ("79", "the lock was lost, --max-hold was reached, or the token does not\nhold the lock"),
     ("126", "the command is not executable"),
