@@ -63,8 +63,8 @@ pub(crate) const TABLE: &[(&str, &str)] = &[
     ("1", "show: the lock is free; doctor: a check failed"),
     (
         "64",
-        "invalid flag, value or name; unsupported operation; names in different\n\
-         Cluster slots; or --store names a missing database",
+        "invalid flag, value or name; unsupported operation; names in\n\
+         different Cluster slots; or --store names a missing database",
     ),
     ("69", "store unreachable, full or too slow; no quorum; or unknown outcome"),
     ("70", "internal error, or the output could not be written"),
