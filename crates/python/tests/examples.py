@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import redis
+
 from servers import Redis
 from support import LIMIT, TESTS, started
 
@@ -56,6 +58,12 @@ def save(example: str, server: Redis, folder: Path) -> str:
     path = folder / "example.py"
     path.write_text(re.sub(r"redis://(localhost|locks\.example)/", server.url, example))
     return str(path)
+
+
+def list_length(server: Redis, key: str) -> int:
+    """Looks in database 1, where the examples keep everything but their locks."""
+    with redis.Redis.from_url(f"{server.url}1", socket_timeout=LIMIT) as data:
+        return data.llen(key)
 
 
 def example_with(text: str) -> str:

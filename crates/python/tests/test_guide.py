@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from examples import EXAMPLES, STALL, example_with, save, serving
+from examples import EXAMPLES, STALL, example_with, list_length, replace_once, save, serving
 from servers import Redis, redis_server
 from support import COMMAND_LINE, LIMIT, eventually, run, started, waiting
 
-# The others are parts of a project, which their own tests supply.
+# The others have their own tests, because most are only parts of a project.
 PROGRAMS = [example for example in EXAMPLES if not re.search("Account|from leader", example)]
 
 
@@ -22,6 +22,12 @@ PROGRAMS = [example for example in EXAMPLES if not re.search("Account|from leade
 def test_example_runs(example: str, server: Redis, tmp_path: Path) -> None:
     output = run([sys.executable, save(example, server, tmp_path)], cwd=tmp_path)
     assert "None" not in output
+
+
+def test_readme_example_commits_its_change_and_fencing_token(tmp_path: Path) -> None:
+    report = "db.rollback()\nprint(account.balance, account.fence == held.fencing_token)"
+    output = run([sys.executable, "-c", example_with("declarative_base") + report], cwd=tmp_path)
+    assert output.splitlines() == ["the balance is 70", "70 True"]
 
 
 # Stands for the work. The first attempt at a report fails in the way that its day names.
@@ -79,11 +85,11 @@ def test_celery_task_is_queued_at_most_once(tmp_path: Path) -> None:
     with redis_server() as server, log.open("w") as output, ThreadPoolExecutor(4) as pool:
         save(example_with("def enqueue"), server, tmp_path)
         list(pool.map(lambda _: run(send, cwd=tmp_path), range(4)))
-        assert server.client.llen("celery") == 2
+        assert list_length(server, "celery") == 2
         with started(WORKER, cwd=tmp_path, stdout=output, stderr=subprocess.STDOUT):
             eventually(lambda: log.read_text().count("succeeded") == 2)
         run(send, cwd=tmp_path)
-        assert server.client.llen("celery") == 2
+        assert list_length(server, "celery") == 2
 
 
 # Stands for the work. The first attempt at a shop ends in the way that its name says.
@@ -155,7 +161,7 @@ def test_one_task_is_queued_behind_a_running_one(tmp_path: Path) -> None:
 
 def test_failed_send_does_not_block_the_next_one(tmp_path: Path) -> None:
     with redis_server() as server, redis_server("maxmemory 1") as broker:
-        example = reindex_example().replace('broker="redis://localhost/"', f"broker={broker.url!r}")
+        example = replace_once(reindex_example(), "redis://localhost/1", f"{broker.url}1")
         save(example, server, tmp_path)
         send = [sys.executable, "-c", "import example; example.enqueue('a')"]
         with started(send, cwd=tmp_path, stderr=subprocess.STDOUT) as sender:
@@ -165,7 +171,7 @@ def test_failed_send_does_not_block_the_next_one(tmp_path: Path) -> None:
 
         broker.client.config_set("maxmemory", 0)
         enqueue(tmp_path, "a")
-        assert broker.client.llen("celery") == 1
+        assert list_length(broker, "celery") == 1
 
 
 # FastAPI enters and leaves a dependency's block in separate steps, and may change threads.
