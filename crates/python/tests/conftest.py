@@ -3,6 +3,7 @@
 import functools
 import os
 import sys
+import tempfile
 import uuid
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,6 +13,9 @@ import pytest
 import fencelock
 from servers import Redis, find_daemon, has_uwsgi, postgres_programs, postgres_server, redis_server
 from support import LIMIT
+
+MAX_TMPDIR_LENGTH = 32
+"""The path of a Unix socket can have only about 100 bytes, and the tests' names need the rest."""
 
 
 def has_symbols() -> bool:
@@ -36,6 +40,13 @@ def unmet_requirements() -> list[str]:
     if os.environ.get("TEST_MARIADB") != "1":  # The nightly has a step for it.
         unmet.append("mariadb")
     return unmet
+
+
+def pytest_configure() -> None:
+    """Replaces a long `TMPDIR`, as the Rust testkit does."""
+    if len(tempfile.gettempdirb()) > MAX_TMPDIR_LENGTH:
+        os.environ["TMPDIR"] = "/tmp"
+        tempfile.tempdir = None  # The module has cached the old folder.
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

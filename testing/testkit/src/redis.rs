@@ -36,9 +36,6 @@ const START_WITHIN: Duration = Duration::from_secs(30);
 /// The connect and reply timeout of the testkit's own connections.
 const REPLY_WITHIN: Duration = Duration::from_secs(10);
 
-/// The longest directory whose socket still fits into a socket address of 108 bytes.
-const SOCKET_DIRECTORY_LEN_MAX: usize = 80;
-
 const ADMIN: &str = "testkit";
 
 /// A running server, or one that a test has killed and may restart.
@@ -77,7 +74,7 @@ impl RedisServer {
     }
 
     fn try_start(builder: &RedisServerBuilder, binary: &Path) -> Result<Self, NotStarted> {
-        let directory = directory();
+        let directory = TempDir::with_prefix("fencelock-redis-").expect("a temporary directory");
         let port = match builder.port {
             Some(port) => ReservedPort::try_exact(port)
                 .ok_or_else(|| NotStarted::PortTaken(format!("port {port} is taken")))?,
@@ -416,18 +413,4 @@ impl Drop for RedisServer {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-/// Creates a directory whose path is short enough for a Unix socket address.
-fn directory() -> TempDir {
-    let base = std::env::temp_dir();
-    let short = if base.as_os_str().len() > SOCKET_DIRECTORY_LEN_MAX {
-        Path::new("/tmp").to_owned()
-    } else {
-        base
-    };
-    tempfile::Builder::new()
-        .prefix("fencelock-redis-")
-        .tempdir_in(&short)
-        .unwrap_or_else(|e| panic!("cannot create a directory in {}: {e}", short.display()))
 }

@@ -34,18 +34,27 @@ const SETTINGS: &[&str] = &[
     "WATCHDOG_",
 ];
 
-/// Removes those variables from every test program. The PostgreSQL store reads them in the test's
-/// own process, where changing them is safe only before the first thread starts.
+/// The longest `TMPDIR` that tests use. The path of a Unix socket can have only 107 bytes, and the
+/// tests' own folder and file names need the rest.
+const MAX_TMPDIR_LEN: usize = 32;
+
+/// Removes the [`SETTINGS`] from every test program, and replaces a long `TMPDIR`. They are read
+/// in the test's own process, where changing them is safe only before the first thread starts.
 #[used]
 #[cfg_attr(target_os = "linux", unsafe(link_section = ".init_array"))]
-static BEFORE_MAIN: extern "C" fn() = remove_settings;
+static BEFORE_MAIN: extern "C" fn() = prepare_environment;
 
-extern "C" fn remove_settings() {
+extern "C" fn prepare_environment() {
     for (name, _) in env::vars_os() {
         if SETTINGS.iter().any(|start| name.to_string_lossy().starts_with(start)) {
             // SAFETY: the program has only one thread before `main`.
             unsafe { env::remove_var(name) };
         }
+    }
+
+    if env::temp_dir().as_os_str().len() > MAX_TMPDIR_LEN {
+        // SAFETY: the program has only one thread before `main`.
+        unsafe { env::set_var("TMPDIR", "/tmp") };
     }
 }
 

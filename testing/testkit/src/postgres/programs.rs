@@ -52,7 +52,7 @@ pub(super) fn give_away(path: &Path) {
     }
 }
 
-/// Creates a server's directory. `TMPDIR` may be too long for a socket, or closed to that user.
+/// Creates a server's directory. `TMPDIR` may be closed to that user.
 pub(super) fn folder() -> TempDir {
     let folder = tempfile::Builder::new().prefix("fencelock-pg-").tempdir_in("/tmp");
     let folder = folder.expect("/tmp is writable");

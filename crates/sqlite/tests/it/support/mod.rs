@@ -123,7 +123,8 @@ pub(crate) struct Database {
 
 impl Database {
     pub(crate) fn new() -> Self {
-        Self { folder: tempfile::tempdir().unwrap(), clock: ManualClock::new() }
+        // Tests open the sockets in this folder by their paths, for which `TMPDIR` may be too long.
+        Self { folder: tempfile::tempdir_in("/tmp").unwrap(), clock: ManualClock::new() }
     }
 
     pub(crate) fn path(&self) -> PathBuf {
