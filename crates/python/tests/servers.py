@@ -70,26 +70,36 @@ class Redis:
 
 
 @contextmanager
-def redis_server(*settings: str, sentinel: bool = False) -> Iterator[Redis]:
+def redis_server(*settings: str, sentinel: bool = False, cluster: bool = False) -> Iterator[Redis]:
     binary = os.environ.get("FENCELOCK_REDIS_SERVER") or shutil.which("redis-server")
-    # Another process can take the port first, and the server then exits.
+    # Another process can take a port first, and the server then exits.
     for _ in range(10):
         with ExitStack() as stack:
             folder, port = stack.enter_context(tempfile.TemporaryDirectory()), free_port()
             lines = [f"port {port}", "bind 127.0.0.1", "unixsocket socket", "logfile log"]
             lines += settings if sentinel else ['save ""', *settings]
+            if cluster:
+                lines += ["cluster-enabled yes", "cluster-announce-ip 127.0.0.1"]
+                lines.append(f"cluster-port {free_port()}")
             Path(folder, "conf").write_text("\n".join(lines))
+            log = Path(folder, "log")
+            log.touch()
+
             command = [binary or "valkey-server", "conf", *(["--sentinel"] if sentinel else [])]
             process = stack.enter_context(started(command, cwd=folder))
-            # The server creates its Unix socket after it has bound its port.
-            path = Path(folder, "socket")
-            eventually(lambda p=process, path=path: p.poll() is not None or path.exists())
+            eventually(lambda p=process, log=log: p.poll() is not None or has_started(log))
             if process.poll() is None:
                 client = redis.Redis("127.0.0.1", port, socket_timeout=LIMIT)
                 yield Redis(process, port, stack.enter_context(client), folder)
                 return
-            log = Path(folder, "log").read_text()
-    raise RuntimeError(f"the server did not start: {log}")
+            failure = log.read_text()
+    raise RuntimeError(f"the server did not start: {failure}")
+
+
+def has_started(log: Path) -> bool:
+    """Reads Redis's log, because a Cluster node binds its last port after its Unix socket."""
+    text = log.read_text()
+    return "Ready to accept connections" in text or "Sentinel ID is" in text
 
 
 def put_tokens_ahead(server: Redis, name: str) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 import fencelock
 from fencelock import Client
-from servers import free_port, redis_server
+from servers import redis_server
 from support import COMMAND_LINE, LIMIT, LONG_TTL, eventually, run
 
 
@@ -27,8 +27,7 @@ def test_other_limit_names_the_command(url: str, locks: Client, other: Client, n
 
 
 def test_different_slots_name_no_rust_method() -> None:
-    settings = [f"cluster-port {free_port()}", "cluster-announce-ip 127.0.0.1"]
-    with redis_server("cluster-enabled yes", *settings) as node:
+    with redis_server(cluster=True) as node:
         node.client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         eventually(lambda: b"cluster_state:ok" in node.client.execute_command("CLUSTER", "INFO"))
 

@@ -11,7 +11,7 @@ import pytest
 import redis
 
 import fencelock
-from servers import STORES, Redis, free_port, redis_server
+from servers import STORES, Redis, redis_server
 from support import COMMAND_LINE, LIMIT, eventually, increment, program, run, started, waiting
 
 
@@ -56,8 +56,7 @@ def test_sentinel(server: Redis, name: str) -> None:
 
 
 def test_cluster(name: str) -> None:
-    settings = [f"cluster-port {free_port()}", "cluster-announce-ip 127.0.0.1"]
-    with redis_server("cluster-enabled yes", *settings) as node:
+    with redis_server(cluster=True) as node:
         node.client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         eventually(lambda: b"cluster_state:ok" in node.client.execute_command("CLUSTER", "INFO"))
         check_native(f"redis+cluster://127.0.0.1:{node.port}/", name)
