@@ -1,18 +1,27 @@
-//! Judges the history of a run. Most checks skip the time of the disturbance.
+//! Judges the history of a run.
+//!
+//! A *strict* check must hold for every seed. The others have tight bounds on time, order or cost,
+//! which a rare coincidence of timers can exceed, so they are *counted*: `testing/nightly` limits the
+//! number of seeds that fail them. They find faults that only slow the client down.
+//!
+//! Whether a check applies, and its bound, may depend on the scenario, its timeline and the servers'
+//! backlog, but not on the requests that a client sent or the replies that it got.
 
-mod clean_up;
+mod cost;
+mod leases;
 mod rules;
+mod tests;
 mod wait_limit;
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-pub(crate) use self::clean_up::longest_clean_up;
+pub(crate) use self::cost::longest_clean_up;
 use crate::{
-    call::Access,
     history::{Call, Outcome},
     run::{Outcomes, run},
     scenario::{
-        Arrivals, BRIEF_WAIT, Disturbance, Lock, Names, Patience, Scenario, Service, StoreKind, ms,
+        Arrivals, BRIEF_WAIT, Disturbance, Lock, Names, Patience, Scenario, Service, StoreKind,
+        Timeline, ms,
     },
 };
 
@@ -20,8 +29,20 @@ use crate::{
 pub(crate) enum Check {
     /// Valid holders never conflict, and fencing tokens rise.
     Exclusion,
+    /// No lease is lost while the store answers in time for its renewal.
+    Leases,
+    /// At the end, every lock is free or was reported by `try_close`.
+    Leak,
     /// Some call is granted after the disturbance, if any had a chance.
     Standstill,
+    /// Every call returns once the load has stopped, or its client is closed.
+    Hang,
+    /// The clients do not send without end.
+    Runaway,
+    /// A call ends within four round trips and four request timeouts of its limit.
+    Ceiling,
+    /// A wait on one nearby server ends within 100 ms of its limit, even in a stall or an outage.
+    NearbyWait,
     /// The last period has about as many grants as the one before the disturbance.
     Recovery,
     /// While calls wait and nothing is held, a grant comes within a bounded time.
@@ -30,16 +51,37 @@ pub(crate) enum Check {
     Starvation,
     /// No call waits for a name that nobody holds, or behind later calls of the other group.
     Lockout,
-    /// A wait ends within 100 ms or four round trips of its limit.
+    /// A wait ends within 100 ms or four round trips of its limit, and a try makes one attempt.
     WaitLimit,
-    /// No lease is lost while the store answers well within the TTL.
-    Leases,
+    /// A waiting call returns soon after its client is closed.
+    Closing,
     /// A healthy store causes no error, and a name that nobody else uses is not busy.
     Answers,
-    /// Requests are bounded for each call, and an idle client falls silent.
+    /// Each call causes few requests, and an idle client soon falls silent.
     Cost,
-    /// At the end, every lock is free or was reported by `try_close`.
-    Ending,
+}
+
+impl Check {
+    pub(crate) const fn is_strict(self) -> bool {
+        match self {
+            Self::Exclusion
+            | Self::Leases
+            | Self::Leak
+            | Self::Standstill
+            | Self::Hang
+            | Self::Runaway
+            | Self::Ceiling
+            | Self::NearbyWait => true,
+            Self::Recovery
+            | Self::Livelock
+            | Self::Starvation
+            | Self::Lockout
+            | Self::WaitLimit
+            | Self::Closing
+            | Self::Answers
+            | Self::Cost => false,
+        }
+    }
 }
 
 pub(crate) type Violation = (Check, String);
@@ -47,6 +89,7 @@ pub(crate) type Violation = (Check, String);
 struct Judge<'a> {
     scenario: &'a Scenario,
     groups: Vec<Scenario>,
+    timeline: Timeline,
     outcomes: &'a Outcomes,
     calls: &'a [Call],
     /// The times before and after the disturbance.
@@ -61,6 +104,7 @@ pub(crate) fn judge(scenario: &Scenario, outcomes: &Outcomes) -> Vec<Violation> 
     let judge = Judge {
         scenario,
         groups: scenario.groups(),
+        timeline,
         outcomes,
         calls: &outcomes.history.calls,
         // The latency of a slow store starts with a step from zero.
@@ -68,13 +112,17 @@ pub(crate) fn judge(scenario: &Scenario, outcomes: &Outcomes) -> Vec<Violation> 
         periods: [disturbed, end].map(|end| end.saturating_sub(timeline.period)..end),
     };
     let found = [
+        (Check::Leases, judge.leases()),
         (Check::Standstill, judge.standstill()),
+        (Check::Runaway, judge.endless_clean_up()),
+        (Check::Ceiling, judge.ceiling()),
+        (Check::NearbyWait, judge.nearby_wait()),
         (Check::Recovery, judge.recovery()),
         (Check::Livelock, judge.livelock()),
         (Check::Starvation, judge.order().or_else(|| judge.overtaking())),
         (Check::Lockout, judge.idle_name().or_else(|| judge.lost_place())),
         (Check::WaitLimit, judge.wait_limit()),
-        (Check::Leases, judge.leases()),
+        (Check::Closing, judge.closing()),
         (Check::Answers, judge.answers()),
         (Check::Cost, judge.cost().or_else(|| judge.clean_up())),
     ];
@@ -144,7 +192,7 @@ impl Judge<'_> {
         // Looping tasks all start at once, and then keep to their pace.
         let before = match self.scenario.arrivals {
             Arrivals::Loop { tasks, pace } => {
-                let period = self.scenario.timeline().period;
+                let period = self.timeline.period;
                 let paced = (period * tasks).as_micros() / pace.as_micros().max(1);
                 before.min(usize::try_from(paced).unwrap_or(usize::MAX))
             }
@@ -164,13 +212,7 @@ impl Judge<'_> {
             self.periods[1].contains(&call.started)
                 && call.result.as_ref().is_some_and(|(at, _)| self.periods[1].contains(at))
         };
-        // A client's first call cannot know that the store needs more than the default timeout.
-        let has_a_chance = |call: &&Call| {
-            let is_earlier =
-                |it: &Call| it.request.client == call.request.client && it.started < call.started;
-            !self.defeats_single_attempts() || self.calls.iter().any(is_earlier)
-        };
-        let ended = self.calls.iter().filter(has_ended).filter(has_a_chance).count();
+        let ended = self.calls.iter().filter(has_ended).count();
         let is_low = is_low || after == 0 && before.min(ended) >= 3;
         is_low.then(|| format!("{before} grants in a period before, and {after} after"))
     }
@@ -189,9 +231,6 @@ impl Judge<'_> {
                 changes.entry(if is_own { &call.request.names[0] } else { "all" }).or_default();
             changes.push((call.started, 1, 0));
             changes.extend(call.result.as_ref().map(|(at, _)| (*at, -1, 0)));
-            if let Some(sleep) = self.sleep_after_slow_spell(call) {
-                changes.extend([(sleep.start, -1, 0), (sleep.end, 1, 0)]);
-            }
             changes.extend(call.granted_at().map(|at| (at, 0, 1)));
             changes.extend(call.ended.map(|(at, _)| (at, 0, -1)));
         }
@@ -235,8 +274,7 @@ impl Judge<'_> {
                     + poll.mul_f64(f64::from(waiting));
                 let is_long = |calm: &Range<Duration>, since: Duration| {
                     let idle = at.min(calm.end).saturating_sub(since.max(calm.start));
-                    // Looking for an exception is costly.
-                    idle > bound && idle > bound + self.reservation_time(since)
+                    idle > bound
                 };
                 if let Some(since) = idle_since
                     && self.calm.iter().any(|calm| is_long(calm, since))
@@ -282,7 +320,7 @@ impl Judge<'_> {
             let place = queue.partition_point(|it| it.grant() < call.grant());
             queue.insert(place, call);
 
-            let overtaken = queue[place + 1..].iter().find(|it| !self.rejoined_behind(it, call))?;
+            let overtaken = queue.get(place + 1)?;
             Some(format!("{call:?} overtook {overtaken:?}"))
         })
     }
@@ -313,28 +351,16 @@ impl Judge<'_> {
         })
     }
 
-    fn leases(&self) -> Option<String> {
-        let (scenario, timeline) = (self.scenario, self.scenario.timeline());
-        let answers = matches!(
-            scenario.disturbance,
-            Disturbance::None | Disturbance::LongHolder | Disturbance::LatencyStep(_)
-        );
-        let is_prompt = (answers || scenario.disturbed_for < scenario.ttl / 3)
-            && scenario.first_backlog() < scenario.ttl / 2;
-        if is_prompt && !self.outcomes.kept_bystander {
-            return Some("the bystander lost its lease".to_owned());
+    fn closing(&self) -> Option<String> {
+        if !self.scenario.closes {
+            return None;
         }
-        // A hand-off starts with a short claim, which a disturbance can outlast.
-        let is_excused = |granted, ended| granted < timeline.calm && ended > timeline.disturbed;
-        let lost = self.calls.iter().find(|call| {
-            let (Some(granted), Some((ended, false))) = (call.granted_at(), call.ended) else {
-                return false;
-            };
-            let is_calm =
-                self.calm[0].start < call.started && !is_excused(call.started.min(granted), ended);
-            is_calm && ended < self.outcomes.stopped
-        });
-        lost.map(|call| format!("{call:?} lost its lease"))
+
+        // A call can first finish its pause, which lasts up to 2 s, or 16 round trips on a quorum.
+        let closed = self.outcomes.stopped;
+        let latest = closed + ms(2_000) + self.round_trip() * 20;
+        let late = self.calls.iter().find(|call| self.wait_of(call).end > latest)?;
+        Some(format!("{late:?} went on after its client was closed at {closed:?}"))
     }
 
     fn answers(&self) -> Option<String> {
@@ -353,32 +379,5 @@ impl Judge<'_> {
         let last =
             self.calm_calls().filter(|call| !is_loaded && self.periods[1].contains(&call.started));
         last.into_iter().find(is_wrong).map(|call| format!("{call:?}"))
-    }
-
-    fn cost(&self) -> Option<String> {
-        let (scenario, period) = (self.scenario, &self.periods[1]);
-        let is_polled = scenario.store != StoreKind::HandOffs || scenario.lock == Lock::Registry;
-        // The shortest average time between the polls of one waiter.
-        let poll = if is_polled { ms(30) } else { ms(500) };
-        let bystander_renewals = scenario.timeline().period.div_duration_f64(scenario.ttl / 3);
-        let mut allowed = 20.0 + bystander_renewals;
-        for call in self.calls {
-            let until = call.ended.map(|it| it.0).or(call.result.as_ref().map(|it| it.0));
-            let until = until.unwrap_or(period.end).min(period.end);
-            // A call's last clean-up comes one TTL after its request timeout, which is up to 5 s.
-            let is_unknown =
-                matches!(call.result, Some((_, Outcome::Cancelled | Outcome::Failed(_))));
-            let timeout = if is_unknown { ms(5_000) } else { Duration::ZERO };
-            if until + timeout + scenario.ttl >= period.start && call.started < period.end {
-                let waited = until.saturating_sub(call.started.max(period.start));
-                let is_recent = until >= period.start;
-                let requests = if call.request.access == Access::Meet { 20.0 } else { 10.0 };
-                allowed += if is_recent { requests * call.request.names.len() as f64 } else { 1.0 };
-                allowed += waited.div_duration_f64(poll);
-            }
-        }
-        let sent = self.outcomes.last_requests;
-        (sent as f64 > allowed && !self.defeats_single_attempts())
-            .then(|| format!("{sent} requests in a period, not {allowed:.0}"))
     }
 }

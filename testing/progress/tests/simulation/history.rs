@@ -9,8 +9,6 @@ use crate::{
 
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
-    /// The index in [`History::calls`].
-    pub(crate) number: usize,
     pub(crate) request: Request,
     pub(crate) started: Duration,
     /// When and how the wait ended.
@@ -57,7 +55,7 @@ impl History {
     /// Records the start of a call and returns its index.
     pub(crate) fn start(&mut self, request: Request, now: Duration) -> usize {
         let number = self.calls.len();
-        self.calls.push(Call { number, request, started: now, result: None, ended: None });
+        self.calls.push(Call { request, started: now, result: None, ended: None });
         number
     }
 

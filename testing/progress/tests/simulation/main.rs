@@ -7,14 +7,13 @@
 //! | Variable | Effect |
 //! |---|---|
 //! | `FENCELOCK_SEEDS` | Selects one seed, or a range such as `0..300`. |
+//! | `FENCELOCK_ALLOWED` | Lets this many seeds fail a [counted check](checks), instead of none. |
 //! | `FENCELOCK_MATCHING` | Keeps the scenarios that have all of these words, such as `Quorum Burst`. |
-//! | `FENCELOCK_TRACE` | Prints every reply, and each acquire that gets none. |
+//! | `FENCELOCK_TRACE` | Prints every reply. |
 
 mod backlog;
 mod call;
 mod checks;
-mod deadlines;
-mod exceptions;
 mod history;
 mod network;
 mod overload;
@@ -22,7 +21,7 @@ mod remote;
 mod run;
 mod scenario;
 mod server;
-mod traffic;
+mod tally;
 mod yardstick;
 
 use std::{
@@ -34,7 +33,7 @@ use std::{
     thread,
 };
 
-use crate::scenario::Scenario;
+use crate::{checks::Violation, scenario::Scenario, tally::Tally};
 
 fn seeds() -> Range<u64> {
     let seeds = std::env::var("FENCELOCK_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
@@ -45,38 +44,64 @@ fn seeds() -> Range<u64> {
     }
 }
 
-/// Runs a scenario, and describes the first violation of each check.
-fn failure(scenario: &Scenario) -> Option<String> {
+fn allowed_failures() -> usize {
+    let Ok(allowed) = std::env::var("FENCELOCK_ALLOWED") else { return 0 };
+    allowed.parse().expect("FENCELOCK_ALLOWED is a number of seeds")
+}
+
+fn selected_scenarios() -> Vec<Scenario> {
+    let words = std::env::var("FENCELOCK_MATCHING").unwrap_or_default();
+    let matches = |it: &Scenario| words.split(' ').all(|word| format!("{it:?}").contains(word));
+    seeds().map(Scenario::of).filter(matches).collect()
+}
+
+/// Runs a scenario, and returns the first violation of each check.
+fn violations(scenario: &Scenario) -> Vec<Violation> {
     let mut violations = checks::judge(scenario, &run::run(scenario));
     violations.sort_by_key(|(check, _)| *check);
     violations.dedup_by_key(|(check, _)| *check);
+    violations
+}
 
+fn describe(scenario: &Scenario, violations: &[Violation]) -> Option<String> {
     let lines: Vec<_> =
         violations.iter().map(|(check, what)| format!("{check:?}: {what}")).collect();
     (!lines.is_empty()).then(|| format!("{scenario:?}\n  {}", lines.join("\n  ")))
 }
 
+/// Runs a fixed scenario, which must pass the counted checks too.
+fn failure(scenario: &Scenario) -> Option<String> {
+    describe(scenario, &violations(scenario))
+}
+
 #[test]
 fn every_seed_makes_progress() {
-    let words = std::env::var("FENCELOCK_MATCHING").unwrap_or_default();
-    let matches = |it: &Scenario| words.split(' ').all(|word| format!("{it:?}").contains(word));
-    let scenarios: Vec<_> = seeds().map(Scenario::of).filter(matches).collect();
+    let allowed = allowed_failures();
+    let scenarios = selected_scenarios();
     assert!(!scenarios.is_empty(), "no seed is selected");
-    let (next, failures) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+
+    let next = AtomicUsize::new(0);
+    let tally = Mutex::new(Tally::default());
     let work = || {
         while let Some(scenario) = scenarios.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if let Some(failure) = failure(scenario) {
+            let violations = violations(scenario);
+            if let Some(failure) = describe(scenario, &violations) {
                 println!("{failure}");
-                failures.lock().expect("no panic").push(scenario.seed);
+            }
+            for (check, _) in violations {
+                tally.lock().expect("no panic").record(scenario.seed, check);
             }
         }
     };
     thread::scope(|scope| {
-        (0..thread::available_parallelism().map_or(1, usize::from))
-            .for_each(|_| _ = scope.spawn(work));
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
     });
-    let failures = failures.into_inner().expect("no panic");
-    assert!(failures.is_empty(), "{} seeds failed: {failures:?}", failures.len());
+
+    let tally = tally.into_inner().expect("no panic");
+    println!("of {} seeds in {:?}, {tally}", scenarios.len(), seeds());
+    assert!(tally.passes(allowed), "no seed may fail a strict check, and {allowed} a counted one");
 }
 
 #[test]

@@ -14,7 +14,6 @@ use tokio::{sync::Notify, task::yield_now, time::advance};
 use crate::{
     scenario::{Link, Scenario, Service, StoreKind, ms},
     server::{Commit, Server},
-    traffic::Traffic,
 };
 
 /// An event may return an action, which runs once the network is unlocked.
@@ -38,11 +37,8 @@ pub(crate) struct State {
     pub(crate) is_over: bool,
     /// The number of requests so far, counting those to a quorum once.
     pub(crate) requests: u64,
-    /// When each client last sent a request to any server.
-    pub(crate) last_sent: BTreeMap<usize, Moment>,
-    pub(crate) traffic: Traffic,
-    /// The start of the run's history. Acquires are recorded only once it is set.
-    pub(crate) recording_since: Option<Moment>,
+    /// When the last request was sent to any server.
+    pub(crate) last_sent: Moment,
     pub(crate) random: StdRng,
     events: BTreeMap<(Moment, u64), Event>,
     scheduled: u64,
@@ -86,9 +82,7 @@ impl Network {
             loses_replies: false,
             is_over: false,
             requests: 0,
-            last_sent: BTreeMap::new(),
-            traffic: Traffic::default(),
-            recording_since: None,
+            last_sent: Moment::START,
             random: StdRng::seed_from_u64(!seed),
             events: BTreeMap::new(),
             scheduled: 0,
@@ -141,7 +135,6 @@ impl State {
         match self.events.first_entry() {
             Some(first) if first.key().0 <= now => {
                 let ((due, _), event) = first.remove_entry();
-                self.traffic.rounding = self.traffic.rounding.max(now.saturating_since(due));
                 (None, event(self, due))
             }
             first => (Some(first.map_or(Moment::NEVER, |first| first.key().0)), None),

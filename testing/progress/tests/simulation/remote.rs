@@ -9,7 +9,7 @@ use std::{
 };
 
 use fencelock::Client;
-use fencelock_core::{AcquireRequest, Acquired, ListenerId, Moment, StoreNow};
+use fencelock_core::{ListenerId, Moment, StoreNow};
 use fencelock_quorum::QuorumStore;
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Hints, Modes, Outcome, Reply, Store, StoreError,
@@ -19,11 +19,9 @@ use rand::RngExt as _;
 use tokio::sync::oneshot;
 
 use crate::{
-    deadlines::WatchedStore,
     network::{Connection, Direction, Network, State, store_now},
     scenario::StoreKind,
     server::Server,
-    traffic::{Acquire, Answer, CALL, SlowReply},
 };
 
 static IS_TRACED: LazyLock<bool> = LazyLock::new(|| std::env::var("FENCELOCK_TRACE").is_ok());
@@ -47,52 +45,12 @@ pub(crate) fn client(network: &Arc<Network>, client: usize, kind: StoreKind) -> 
         }
         _ => remote(0),
     };
-    Client::with_store(Arc::new(WatchedStore::new(store, network)))
+    Client::with_store(store)
 }
 
 impl Remote {
     pub(crate) fn new(network: &Arc<Network>, connection: Connection, kind: StoreKind) -> Self {
         Self { network: Arc::clone(network), connection, kind, is_closed: AtomicBool::new(false) }
-    }
-
-    /// Sends an acquire, and records what became of it.
-    async fn recorded_acquire(&self, request: AcquireRequest, by: Moment) -> StoreResult<Acquired> {
-        let call = CALL.try_get().ok();
-        let names = request.names.clone();
-        let entry_lifetime = request.place.map(|place| place.live);
-        let is_subscribed = request.listener.is_some();
-        let sent = self.network.clock.now();
-        let result = self.call(by, move |server, now| server.acquire(request, now)).await;
-        let ended = self.network.clock.now();
-
-        let answer = match result.as_ref().map(|reply| &reply.answer) {
-            Ok(Acquired::Granted(grant)) => Answer::Granted { remaining: grant.remaining },
-            Ok(_) => Answer::NotGranted,
-            Err(_) => Answer::Missing,
-        };
-        let mut state = self.network.state();
-        if let Some(start) = state.recording_since {
-            let time = sent.saturating_since(start)..ended.saturating_since(start);
-            let connection = self.connection;
-            let acquire =
-                Acquire { call, connection, names, entry_lifetime, is_subscribed, time, answer };
-            if *IS_TRACED && answer == Answer::Missing {
-                println!("{acquire:?}");
-            }
-            state.traffic.acquires.push(acquire);
-        }
-        result
-    }
-
-    /// Records that the client has now read the reply to a request that it sent at `sent`.
-    fn record_reply(&self, sent: Moment) {
-        let now = self.network.clock.now();
-        let mut state = self.network.state();
-
-        // A reply from before the history counts from its start.
-        let read = now.saturating_since(state.recording_since.unwrap_or(now));
-        let reply = SlowReply { read, took: now.saturating_since(sent) };
-        state.traffic.record_reply(self.connection.client, reply);
     }
 
     /// Sends a request, which the server executes even if the caller stops waiting.
@@ -133,15 +91,12 @@ impl Remote {
                     return Err(StoreError::unavailable("the request was not sent"));
                 }
                 state.requests += u64::from(connection.server == 0);
-                state.last_sent.insert(connection.client, now);
+                state.last_sent = now;
                 state.transmit((connection, Direction::ToServer), now, arrive);
                 Ok(())
             })?;
             match self.network.clock.timeout_at(by, reply).await {
-                Some(Ok(Some(reply))) => {
-                    self.record_reply(sent);
-                    Ok(reply)
-                }
+                Some(Ok(Some(reply))) => Ok(reply),
                 _ => {
                     self.network.clock.sleep_until(by).await;
                     Err(StoreError::unknown("the request timed out"))
@@ -167,13 +122,11 @@ macro_rules! forward {
         Box::pin(async { Ok(Reply::new(None)) })
     }};
     ($this:ident.$method:ident($by:ident)) => { $this.call($by, |_, _| ()) };
-    ($this:ident.acquire($request:ident, $by:ident)) => {
-        Box::pin($this.recorded_acquire($request.to_owned(), $by))
-    };
     ($this:ident.$method:ident($request:ident, $by:ident)) => {{
         let request = $request.to_owned();
         $this.call($by, move |server, now| forward!(server.$method(request) at now))
     }};
+    ($server:ident.acquire($it:ident) at $now:ident) => { $server.acquire($it, $now) };
     ($server:ident.release($it:ident) at $now:ident) => { $server.release(&$it, $now) };
     ($server:ident.if_held($it:ident) at $now:ident) => { $it.apply_to(&mut $server.table, $now) };
     ($server:ident.if_shared($it:ident) at $now:ident) => { $it.apply_to(&mut $server.table, $now) };

@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     future::poll_fn,
     pin::pin,
     rc::Rc,
@@ -17,7 +17,7 @@ use fencelock::{
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::{
     task::{LocalSet, spawn_local},
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
 use crate::{
@@ -27,18 +27,18 @@ use crate::{
     network::{Network, store_now},
     remote,
     scenario::{Arrivals, Disturbance, Lock, Names, Patience, Scenario, ms},
-    traffic::{CALL, Traffic},
 };
 
 /// Ends a run whose clients send without end.
 const MAX_REQUESTS: u64 = 600_000;
+/// A call that outlasts its client by this long, which exceeds any pause or hold, never returns.
+const CLOSING_LIMIT: Duration = ms(300_000);
 /// The name of a lease that the first client holds throughout.
 const BYSTANDER: &str = "bystander";
 
 /// What a run leaves for the checks.
 pub(crate) struct Outcomes {
     pub(crate) history: History,
-    pub(crate) traffic: Traffic,
     /// The number of requests in the last period.
     pub(crate) last_requests: u64,
     pub(crate) kept_bystander: bool,
@@ -56,8 +56,8 @@ pub(crate) struct Outcomes {
 #[derive(Debug)]
 pub(crate) struct CleanUp {
     pub(crate) requests: u64,
-    /// For each client, the time until the last of those requests.
-    pub(crate) lasted: BTreeMap<usize, Duration>,
+    /// The time until the last of those requests.
+    pub(crate) lasted: Duration,
 }
 
 struct Run {
@@ -96,7 +96,6 @@ impl Run {
             processes
                 .push(Process { registry: Registry::new(client.clone(), "", settings), client });
         }
-        network.state().recording_since = Some(network.clock.now());
         Self {
             scenario: scenario.clone(),
             groups: scenario.groups(),
@@ -127,7 +126,7 @@ impl Run {
         let stopped = self.now();
         let mut clean_up = None;
         if self.requests() > MAX_REQUESTS {
-            self.violate(Check::Cost, format!("{MAX_REQUESTS} requests by {stopped:?}"));
+            self.violate(Check::Runaway, format!("{MAX_REQUESTS} requests by {stopped:?}"));
         } else if scenario.closes {
             self.close().await;
         } else {
@@ -135,7 +134,6 @@ impl Run {
         }
         let history = std::mem::take(&mut *self.history.borrow_mut());
         let start = store_now(self.network.clock.now().saturating_sub(self.now())).lease;
-        let traffic = std::mem::take(&mut self.network.state().traffic);
         let servers = &self.network.state().servers;
         let votes = |token| servers.iter().filter(|it| it.releases.contains_key(token)).count();
         let releases = (servers.iter().flat_map(|server| &server.releases))
@@ -145,7 +143,6 @@ impl Run {
         let longest_backlog = servers.iter().map(|it| it.longest_backlog).max().expect("a server");
         Outcomes {
             history,
-            traffic,
             last_requests,
             kept_bystander,
             stopped,
@@ -242,7 +239,6 @@ impl Run {
     async fn lock_and_hold(&self, scenario: &Scenario, request: Request, hold: Duration) {
         let call = self.history.borrow_mut().start(request.clone(), self.now());
         let acquire = call::acquire(&self.processes[request.client], scenario, &request);
-        let acquire = CALL.scope(call, acquire);
         let result = match scenario.patience {
             Patience::Timeout(limit) => timeout(limit, acquire).await.ok(),
             _ => Some(acquire.await),
@@ -307,20 +303,33 @@ impl Run {
             };
             std::future::pending::<Option<()>>().await
         };
-        let _ended = tokio::time::timeout_at(self.start + healed, hold).await;
+        let _ended = timeout_at(self.start + healed, hold).await;
     }
 
-    /// Closes the clients under load. Each lock must then be free or reported.
+    /// Closes the clients under load. Each lock must then be free or reported, and each call must
+    /// return.
     async fn close(&self) {
+        let deadline = Instant::now() + CLOSING_LIMIT;
         let clients = self.processes.iter().map(|process| process.client.clone());
         let closing: Vec<_> = clients.map(|client| spawn_local(client.try_close())).collect();
+
         let mut reported = BTreeSet::new();
         for closing in closing {
-            let errors = closing.await.expect("no panic").err().unwrap_or_default();
+            let Ok(result) = timeout_at(deadline, closing).await else {
+                return self.violate(Check::Hang, "`try_close` did not return".to_owned());
+            };
+            let errors = result.expect("no panic").err().unwrap_or_default();
             reported.extend(errors.iter().filter_map(|it| it.names()).flatten().cloned());
         }
+
         sleep(self.scenario.request_time() * 2).await;
         self.expect_free(&reported);
+
+        sleep_until(deadline).await;
+        let count = self.active_calls.get();
+        if count > 0 {
+            self.violate(Check::Hang, format!("{count} calls did not return after `try_close`"));
+        }
     }
 
     /// Lets the calls finish. Each lock must then be free.
@@ -340,7 +349,7 @@ impl Run {
             if self.now() > limit || self.requests() > MAX_REQUESTS {
                 let (count, waited) = (self.active_calls.get(), self.now() - stopped);
                 let what = format!("{count} calls still wait {waited:?} after the last arrival");
-                self.violate(Check::Livelock, what);
+                self.violate(Check::Hang, what);
                 return None;
             }
             sleep(scenario.timeline().period / 4).await;
@@ -356,9 +365,8 @@ impl Run {
         sleep(longest_clean_up(&self.scenario) + self.scenario.ttl).await;
 
         let state = self.network.state();
-        let lasted =
-            state.last_sent.iter().map(|(client, at)| (*client, at.saturating_since(start)));
-        CleanUp { requests: state.requests - before, lasted: lasted.collect() }
+        let lasted = state.last_sent.saturating_since(start);
+        CleanUp { requests: state.requests - before, lasted }
     }
 
     fn expect_free(&self, reported: &BTreeSet<LockName>) {
@@ -372,7 +380,7 @@ impl Run {
             |name| held.iter().filter(|it| **it == name).count() * 2 > state.servers.len();
         if let Some(name) = held.iter().find(|name| !reported.contains(name) && is_majority(**name))
         {
-            self.violate(Check::Ending, format!("{name} is still held, and was not reported"));
+            self.violate(Check::Leak, format!("{name} is still held, and was not reported"));
         }
     }
 }

@@ -1,0 +1,73 @@
+//! Checks that no lease is lost, unless the scenario can keep it from being renewed in time.
+
+use std::time::Duration;
+
+use super::Judge;
+use crate::{
+    history::Call,
+    scenario::{Disturbance, Lock, ms},
+};
+
+/// The shortest delay that may cost a new holder its lease. A hand-off starts with a claim of 3 s,
+/// and the lease of an acquire that timed out and was repeated counts from its first request.
+const HARMFUL_DELAY: Duration = ms(1_000);
+
+impl Judge<'_> {
+    pub(super) fn leases(&self) -> Option<String> {
+        if !self.outcomes.kept_bystander && !self.endangers_bystander() {
+            return Some("the bystander lost its lease".to_owned());
+        }
+
+        let lost = self.calls.iter().find(|call| match call.ended {
+            Some((ended, is_valid)) => !is_valid && !self.may_lose(call, ended),
+            None => false,
+        });
+        lost.map(|call| format!("{call:?} lost its lease"))
+    }
+
+    /// Returns `true` if even a holder that has its whole TTL may lose its lease.
+    fn endangers_bystander(&self) -> bool {
+        let scenario = self.scenario;
+        let is_silent = matches!(
+            scenario.disturbance,
+            Disturbance::Stall | Disturbance::Outage | Disturbance::LostReplies
+        );
+
+        let is_long_silent = is_silent && scenario.disturbed_for >= scenario.ttl / 3;
+        is_long_silent || scenario.first_backlog() >= scenario.ttl / 2
+    }
+
+    /// Returns `true` if the scenario may cost `call` the lease that it used until `ended`.
+    fn may_lose(&self, call: &Call, ended: Duration) -> bool {
+        if self.scenario.closes && ended >= self.outcomes.stopped {
+            return true;
+        }
+
+        let held_from = match self.groups[call.request.group].lock {
+            // The history does not show when these got their first part.
+            Lock::Nested | Lock::AllOf => call.started,
+            _ => self.wait_of(call).end,
+        };
+        let was_disturbed = held_from < self.timeline.calm && ended > self.timeline.disturbed;
+        was_disturbed && self.delay_of(call) >= HARMFUL_DELAY
+    }
+
+    /// Returns how much of the call's lease the disturbance can waste.
+    fn delay_of(&self, call: &Call) -> Duration {
+        let scenario = self.scenario;
+        // A blocked task does not delay the keeper, but nothing renews a registry's lock.
+        let expires_while_blocked =
+            scenario.lock == Lock::Registry && scenario.blocks(call.request.client);
+
+        match scenario.disturbance {
+            Disturbance::Stall | Disturbance::Outage | Disturbance::LostReplies => {
+                scenario.disturbed_for
+            }
+            Disturbance::LatencyStep(round_trip) => round_trip,
+            Disturbance::BlockedRuntime if expires_while_blocked => scenario.disturbed_for,
+            Disturbance::BlockedRuntime | Disturbance::LongHolder | Disturbance::None => {
+                Duration::ZERO
+            }
+        }
+    }
+}

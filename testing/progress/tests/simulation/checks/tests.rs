@@ -1,0 +1,78 @@
+//! Tests the checks, by altering the record of a run that passes.
+
+use std::time::Duration;
+
+use super::{Check, judge};
+use crate::{
+    history::{Call, Outcome},
+    run::run,
+    scenario::{
+        Arrivals, Disturbance, Link, Lock, Names, Patience, Scenario, Service, StoreKind, ms,
+    },
+};
+
+const LIMIT: Duration = ms(300);
+
+/// Returns the checks that fail after `alter` has changed the first call of a burst.
+fn failed_checks(disturbance: Disturbance, alter: impl FnOnce(&mut Call)) -> Vec<Check> {
+    let service = Service::OneByOne(Duration::from_micros(20));
+    let scenario = Scenario {
+        seed: 0,
+        store: StoreKind::HandOffs,
+        link: Link { round_trip: ms(1), outbound: 0.5, jitter: 0.0, service },
+        clients: 1,
+        lock: Lock::Mutex,
+        names: Names::Private,
+        arrivals: Arrivals::Burst { calls: 3 },
+        patience: Patience::Wait(LIMIT),
+        ttl: ms(10_000),
+        hold: ms(20),
+        drops_guards: false,
+        disturbance,
+        disturbed_for: if disturbance == Disturbance::None { ms(0) } else { ms(3_000) },
+        closes: true,
+        neighbours: None,
+    };
+    let mut outcomes = run(&scenario);
+    assert_eq!(judge(&scenario, &outcomes), []);
+
+    alter(&mut outcomes.history.calls[0]);
+    judge(&scenario, &outcomes).into_iter().map(|(check, _)| check).collect()
+}
+
+fn lose_lease(call: &mut Call) {
+    call.result = Some((call.started + ms(1), Outcome::Granted(0)));
+    call.ended = Some((call.started + ms(20), false));
+}
+
+fn return_late(by: Duration) -> impl FnOnce(&mut Call) {
+    move |call| {
+        call.result = Some((call.started + LIMIT + by, Outcome::Busy));
+        call.ended = None;
+    }
+}
+
+#[test]
+fn a_call_of_a_burst_may_lose_its_lease_only_if_the_store_is_disturbed() {
+    for disturbance in [Disturbance::None, Disturbance::LongHolder, Disturbance::BlockedRuntime] {
+        assert_eq!(failed_checks(disturbance, lose_lease), [Check::Leases]);
+    }
+    assert_eq!(failed_checks(Disturbance::Stall, lose_lease), []);
+}
+
+#[test]
+fn a_stall_of_a_nearby_server_does_not_excuse_a_late_call() {
+    assert_eq!(failed_checks(Disturbance::Stall, return_late(ms(100))), []);
+
+    let failed = failed_checks(Disturbance::Stall, return_late(ms(110)));
+    assert_eq!(failed, [Check::NearbyWait, Check::WaitLimit]);
+}
+
+#[test]
+fn a_late_call_after_lost_replies_is_only_counted_up_to_the_ceiling() {
+    let failed = failed_checks(Disturbance::LostReplies, return_late(ms(4_000)));
+    assert_eq!(failed, [Check::WaitLimit]);
+
+    let failed = failed_checks(Disturbance::LostReplies, return_late(ms(4_100)));
+    assert_eq!(failed, [Check::Ceiling, Check::WaitLimit]);
+}
