@@ -4,8 +4,8 @@
 //! which a rare coincidence of timers can exceed, so they are *counted*: `testing/nightly` limits the
 //! number of seeds that fail them. They find faults that only slow the client down.
 //!
-//! Whether a check applies, and its bound, may depend on the scenario, its timeline and the servers'
-//! backlog, but not on the requests that a client sent or the replies that it got.
+//! No check sees a client's requests or replies, so none can excuse a call because of them. A round
+//! trip in a bound includes the longest backlog that a server had.
 
 mod cost;
 mod leases;
@@ -27,6 +27,8 @@ use crate::{
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Check {
+    /// The run itself does not panic.
+    Panic,
     /// Valid holders never conflict, and fencing tokens rise.
     Exclusion,
     /// No lease is lost while the store answers in time for its renewal.
@@ -41,7 +43,7 @@ pub(crate) enum Check {
     Runaway,
     /// A call ends within four round trips and four request timeouts of its limit.
     Ceiling,
-    /// A wait on one nearby server ends within 100 ms of its limit, even in a stall or an outage.
+    /// A wait on one nearby server keeps to the usual 100 ms, even in a stall or an outage.
     NearbyWait,
     /// The last period has about as many grants as the one before the disturbance.
     Recovery,
@@ -51,7 +53,7 @@ pub(crate) enum Check {
     Starvation,
     /// No call waits for a name that nobody holds, or behind later calls of the other group.
     Lockout,
-    /// A wait ends within 100 ms or four round trips of its limit, and a try makes one attempt.
+    /// A wait ends within 100 ms or four round trips of its limit, and a try within two timeouts.
     WaitLimit,
     /// A waiting call returns soon after its client is closed.
     Closing,
@@ -64,7 +66,8 @@ pub(crate) enum Check {
 impl Check {
     pub(crate) const fn is_strict(self) -> bool {
         match self {
-            Self::Exclusion
+            Self::Panic
+            | Self::Exclusion
             | Self::Leases
             | Self::Leak
             | Self::Standstill
@@ -306,16 +309,7 @@ impl Judge<'_> {
         let is_judged = |call: &&Call| is_ordered && self.has_queue() && call.request.group == 0;
         // The earlier calls of each client for each name, in the order of their grants.
         let mut queues = BTreeMap::<_, Vec<&Call>>::new();
-        self.calm_calls().filter(is_judged).find_map(|call| {
-            let at = call.granted_at()?;
-            // A hand-off skips a waiter in its last round trip, whose last request may yet succeed.
-            if let Patience::Wait(limit) = self.scenario.patience
-                && self.scenario.lock == Lock::StrictMutex
-                && at + self.scenario.request_time() > call.started + limit
-            {
-                return None;
-            }
-
+        self.calm_calls().filter(is_judged).filter(|call| call.grant().is_some()).find_map(|call| {
             let queue = queues.entry((call.request.client, &call.request.names)).or_default();
             let place = queue.partition_point(|it| it.grant() < call.grant());
             queue.insert(place, call);

@@ -26,6 +26,7 @@ mod yardstick;
 
 use std::{
     ops::Range,
+    panic::catch_unwind,
     sync::{
         Mutex,
         atomic::{AtomicUsize, Ordering},
@@ -33,7 +34,11 @@ use std::{
     thread,
 };
 
-use crate::{checks::Violation, scenario::Scenario, tally::Tally};
+use crate::{
+    checks::{Check, Violation},
+    scenario::Scenario,
+    tally::Tally,
+};
 
 fn seeds() -> Range<u64> {
     let seeds = std::env::var("FENCELOCK_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
@@ -57,7 +62,10 @@ fn selected_scenarios() -> Vec<Scenario> {
 
 /// Runs a scenario, and returns the first violation of each check.
 fn violations(scenario: &Scenario) -> Vec<Violation> {
-    let mut violations = checks::judge(scenario, &run::run(scenario));
+    let Ok(mut violations) = catch_unwind(|| checks::judge(scenario, &run::run(scenario))) else {
+        return vec![(Check::Panic, "see the message above".to_owned())];
+    };
+
     violations.sort_by_key(|(check, _)| *check);
     violations.dedup_by_key(|(check, _)| *check);
     violations
@@ -101,7 +109,7 @@ fn every_seed_makes_progress() {
 
     let tally = tally.into_inner().expect("no panic");
     println!("of {} seeds in {:?}, {tally}", scenarios.len(), seeds());
-    assert!(tally.passes(allowed), "no seed may fail a strict check, and {allowed} a counted one");
+    assert!(tally.passes(allowed), "too many seeds failed (allowed: 0 strict, {allowed} counted)");
 }
 
 #[test]

@@ -31,8 +31,8 @@ use crate::{
 
 /// Ends a run whose clients send without end.
 const MAX_REQUESTS: u64 = 600_000;
-/// A call that outlasts its client by this long, which exceeds any pause or hold, never returns.
-const CLOSING_LIMIT: Duration = ms(300_000);
+/// A call that is overdue by this long, which exceeds any pause, hold or TTL, never returns.
+const HANG_LIMIT: Duration = ms(300_000);
 /// The name of a lease that the first client holds throughout.
 const BYSTANDER: &str = "bystander";
 
@@ -309,7 +309,7 @@ impl Run {
     /// Closes the clients under load. Each lock must then be free or reported, and each call must
     /// return.
     async fn close(&self) {
-        let deadline = Instant::now() + CLOSING_LIMIT;
+        let deadline = Instant::now() + HANG_LIMIT;
         let clients = self.processes.iter().map(|process| process.client.clone());
         let closing: Vec<_> = clients.map(|client| spawn_local(client.try_close())).collect();
 
@@ -346,12 +346,17 @@ impl Run {
                 // Many waiters that poll are costly to simulate, but that is no livelock.
                 return None;
             }
-            if self.now() > limit || self.requests() > MAX_REQUESTS {
-                let (count, waited) = (self.active_calls.get(), self.now() - stopped);
-                let what = format!("{count} calls still wait {waited:?} after the last arrival");
+
+            let (count, waited) = (self.active_calls.get(), self.now() - stopped);
+            let what = format!("{count} calls still wait {waited:?} after the last arrival");
+            if self.now() > limit + HANG_LIMIT || self.requests() > MAX_REQUESTS {
                 self.violate(Check::Hang, what);
                 return None;
             }
+            if self.now() > limit {
+                self.violate(Check::Livelock, what);
+            }
+
             sleep(scenario.timeline().period / 4).await;
         }
         sleep(ms(1_000) + scenario.request_time() * 4).await;

@@ -137,6 +137,12 @@ pub(crate) struct Scenario {
     pub(crate) neighbours: Option<Neighbours>,
 }
 
+impl Disturbance {
+    pub(crate) const fn withholds_replies(self) -> bool {
+        matches!(self, Self::Stall | Self::Outage | Self::LostReplies)
+    }
+}
+
 impl Patience {
     /// Returns the limit that the caller tells the client.
     pub(crate) const fn wait_limit(self) -> Option<Duration> {

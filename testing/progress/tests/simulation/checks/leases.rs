@@ -28,12 +28,9 @@ impl Judge<'_> {
     /// Returns `true` if even a holder that has its whole TTL may lose its lease.
     fn endangers_bystander(&self) -> bool {
         let scenario = self.scenario;
-        let is_silent = matches!(
-            scenario.disturbance,
-            Disturbance::Stall | Disturbance::Outage | Disturbance::LostReplies
-        );
+        let is_long_silent =
+            scenario.disturbance.withholds_replies() && scenario.disturbed_for >= scenario.ttl / 3;
 
-        let is_long_silent = is_silent && scenario.disturbed_for >= scenario.ttl / 3;
         is_long_silent || scenario.first_backlog() >= scenario.ttl / 2
     }
 
@@ -49,7 +46,8 @@ impl Judge<'_> {
             _ => self.wait_of(call).end,
         };
         let was_disturbed = held_from < self.timeline.calm && ended > self.timeline.disturbed;
-        was_disturbed && self.delay_of(call) >= HARMFUL_DELAY
+        let delay = self.delay_of(call) + self.scenario.first_backlog();
+        was_disturbed && delay >= HARMFUL_DELAY
     }
 
     /// Returns how much of the call's lease the disturbance can waste.

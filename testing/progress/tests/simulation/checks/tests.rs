@@ -76,3 +76,10 @@ fn a_late_call_after_lost_replies_is_only_counted_up_to_the_ceiling() {
     let failed = failed_checks(Disturbance::LostReplies, return_late(ms(4_100)));
     assert_eq!(failed, [Check::Ceiling, Check::WaitLimit]);
 }
+
+#[test]
+fn a_call_must_return_soon_after_its_client_is_closed() {
+    // The burst starts 9 s before the end of the run.
+    assert!(!failed_checks(Disturbance::None, return_late(ms(10_000))).contains(&Check::Closing));
+    assert!(failed_checks(Disturbance::None, return_late(ms(12_000))).contains(&Check::Closing));
+}

@@ -21,10 +21,19 @@ const NEARBY: Duration = ms(5);
 
 impl Judge<'_> {
     pub(super) fn ceiling(&self) -> Option<String> {
-        self.late_call(|call, _| Some((self.round_trip_of(call) + self.request_timeout(call)) * 4))
+        self.late_call(|call, _| {
+            // `enqueue` waits for a subscription, whose timeout also grows while the store is silent.
+            let subscribes = self.groups[call.request.group].lock == Lock::Enqueued;
+            let timeout = if subscribes && self.disturbance_of(call).withholds_replies() {
+                LONGEST_REQUEST_TIMEOUT
+            } else {
+                self.request_timeout(call)
+            };
+
+            Some((self.round_trip_of(call) + timeout) * 4)
+        })
     }
 
-    /// Checks the usual bound where it is certain. It is 100 ms unless the server has a backlog.
     pub(super) fn nearby_wait(&self) -> Option<String> {
         let scenario = self.scenario;
         let is_nearby = scenario.store != StoreKind::Quorum && scenario.link.round_trip <= NEARBY;
@@ -34,9 +43,13 @@ impl Judge<'_> {
             return None;
         }
 
+        // Behind a backlog, four round trips can take over 100 ms even to a nearby server.
+        let may_have_backlog = self.is_burst() || scenario.service_time() > ms(1);
         self.late_call(|call, limit| {
-            let is_judged = !limit.is_zero() && !self.was_blocked(call);
-            is_judged.then(|| self.usual_overrun(call))
+            if limit.is_zero() || self.was_blocked(call) {
+                return None;
+            }
+            Some(if may_have_backlog { self.usual_overrun(call) } else { OVERRUN })
         })
     }
 
