@@ -28,6 +28,7 @@ EXAMPLES = [
     for page in PAGES
     for example in re.findall(r"^```python\n(.*?)^```", (ROOT / page).read_text(), re.M | re.S)
 ]
+BROKER = "redis://broker.example/"
 
 SQLALCHEMY_MODELS = """
 from sqlalchemy import BigInteger
@@ -56,14 +57,15 @@ class Account(models.Model):
 
 def save(example: str, server: Redis, folder: Path) -> str:
     path = folder / "example.py"
+    example = example.replace(BROKER, f"{server.url}1")
     path.write_text(re.sub(r"redis://(localhost|locks\.example)/", server.url, example))
     return str(path)
 
 
-def list_length(server: Redis, key: str) -> int:
-    """Looks in database 1, where the examples keep everything but their locks."""
-    with redis.Redis.from_url(f"{server.url}1", socket_timeout=LIMIT) as data:
-        return data.llen(key)
+def queued_tasks(server: Redis) -> int:
+    """Counts Celery's tasks in database 1, which `save` gives to the broker."""
+    with redis.Redis.from_url(f"{server.url}1", socket_timeout=LIMIT) as broker:
+        return broker.llen("celery")
 
 
 def example_with(text: str) -> str:

@@ -44,7 +44,7 @@ def deposit(
     """Runs the recipe with its data at `port`, and returns `False` if it is refused."""
     # Unlike `from_url`, the constructor resends by default, so it shows what `retry` prevents.
     client = f'Redis("127.0.0.1", {port}, socket_timeout={LIMIT}'
-    source = replace_once(recipe, 'Redis.from_url("redis://localhost/1"', client)
+    source = replace_once(recipe, 'Redis.from_url("redis://localhost/"', client)
     source = replace_once(source, "redis://localhost/", store.url)
     source = source.replace("    write(", "    after_read(); write(", 1)
     scope: dict[str, Any] = {"after_read": after_read}

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from examples import EXAMPLES, STALL, example_with, list_length, replace_once, save, serving
+from examples import BROKER, EXAMPLES, STALL, example_with, queued_tasks, replace_once, save, serving
 from servers import Redis, redis_server
 from support import COMMAND_LINE, LIMIT, eventually, run, started, waiting
 
@@ -25,7 +25,8 @@ def test_example_runs(example: str, server: Redis, tmp_path: Path) -> None:
 
 
 def test_readme_example_commits_its_change_and_fencing_token(tmp_path: Path) -> None:
-    report = "db.rollback()\nprint(account.balance, account.fence == held.fencing_token)"
+    report = "row = Session(engine).get(Account, 42)\n"
+    report += "print(row.balance, row.fence == held.fencing_token)"
     output = run([sys.executable, "-c", example_with("declarative_base") + report], cwd=tmp_path)
     assert output.splitlines() == ["the balance is 70", "70 True"]
 
@@ -85,11 +86,11 @@ def test_celery_task_is_queued_at_most_once(tmp_path: Path) -> None:
     with redis_server() as server, log.open("w") as output, ThreadPoolExecutor(4) as pool:
         save(example_with("def enqueue"), server, tmp_path)
         list(pool.map(lambda _: run(send, cwd=tmp_path), range(4)))
-        assert list_length(server, "celery") == 2
+        assert queued_tasks(server) == 2
         with started(WORKER, cwd=tmp_path, stdout=output, stderr=subprocess.STDOUT):
             eventually(lambda: log.read_text().count("succeeded") == 2)
         run(send, cwd=tmp_path)
-        assert list_length(server, "celery") == 2
+        assert queued_tasks(server) == 2
 
 
 # Stands for the work. The first attempt at a shop ends in the way that its name says.
@@ -161,7 +162,7 @@ def test_one_task_is_queued_behind_a_running_one(tmp_path: Path) -> None:
 
 def test_failed_send_does_not_block_the_next_one(tmp_path: Path) -> None:
     with redis_server() as server, redis_server("maxmemory 1") as broker:
-        example = replace_once(reindex_example(), "redis://localhost/1", f"{broker.url}1")
+        example = replace_once(reindex_example(), BROKER, f"{broker.url}1")
         save(example, server, tmp_path)
         send = [sys.executable, "-c", "import example; example.enqueue('a')"]
         with started(send, cwd=tmp_path, stderr=subprocess.STDOUT) as sender:
@@ -171,7 +172,7 @@ def test_failed_send_does_not_block_the_next_one(tmp_path: Path) -> None:
 
         broker.client.config_set("maxmemory", 0)
         enqueue(tmp_path, "a")
-        assert list_length(broker, "celery") == 1
+        assert queued_tasks(broker) == 1
 
 
 # FastAPI enters and leaves a dependency's block in separate steps, and may change threads.

@@ -10,7 +10,7 @@ import pytest
 import redis.asyncio
 
 import fencelock
-from examples import example_with, list_length, replace_once
+from examples import example_with, replace_once
 from fencelock import Client
 from fencelock.testing import TestStore
 from servers import redis_server
@@ -178,4 +178,4 @@ def test_only_a_check_stops_the_guides_loop_if_redis_py_swallows_the_cancellatio
         with store.patch(example["locks"]), pytest.raises(fencelock.Lost):
             asyncio.run(example["main"]())
 
-        assert list_length(server, "batches") == writes
+        assert server.client.llen("batches") == writes
