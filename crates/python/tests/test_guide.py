@@ -10,7 +10,16 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from examples import BROKER, EXAMPLES, STALL, example_with, queued_tasks, replace_once, save, serving
+from examples import (
+    BROKER,
+    EXAMPLES,
+    STALL,
+    example_with,
+    queued_tasks,
+    replace_once,
+    save,
+    serving,
+)
 from servers import Redis, redis_server
 from support import COMMAND_LINE, LIMIT, eventually, run, started, waiting
 
