@@ -43,7 +43,8 @@ impl Judge<'_> {
         let held_from = match self.groups[call.request.group].lock {
             // The history does not show when these got their first part.
             Lock::Nested | Lock::AllOf => call.started,
-            _ => self.wait_of(call).end,
+            // A lease counts from its request, which can be up to one TTL older than its guard.
+            _ => self.wait_of(call).end.saturating_sub(self.scenario.ttl).max(call.started),
         };
         let was_disturbed = held_from < self.timeline.calm && ended > self.timeline.disturbed;
         let delay = self.delay_of(call) + self.scenario.first_backlog();
@@ -53,9 +54,11 @@ impl Judge<'_> {
     /// Returns how much of the call's lease the disturbance can waste.
     fn delay_of(&self, call: &Call) -> Duration {
         let scenario = self.scenario;
-        // A blocked task does not delay the keeper, but nothing renews a registry's lock.
-        let expires_while_blocked =
-            scenario.lock == Lock::Registry && scenario.blocks(call.request.client);
+        // The keeper renews a blocked holder's lock, but not a registry's, or a grant that its
+        // blocked task has yet to read.
+        let has_guard = self.wait_of(call).end < self.timeline.disturbed;
+        let is_renewed = has_guard && scenario.lock != Lock::Registry;
+        let expires_while_blocked = scenario.blocks(call.request.client) && !is_renewed;
 
         match scenario.disturbance {
             Disturbance::Stall | Disturbance::Outage | Disturbance::LostReplies => {

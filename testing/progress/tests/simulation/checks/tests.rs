@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{Check, judge};
 use crate::{
+    failure,
     history::{Call, Outcome},
     run::run,
     scenario::{
@@ -54,10 +55,24 @@ fn return_late(by: Duration) -> impl FnOnce(&mut Call) {
 
 #[test]
 fn a_call_of_a_burst_may_lose_its_lease_only_if_the_store_is_disturbed() {
-    for disturbance in [Disturbance::None, Disturbance::LongHolder, Disturbance::BlockedRuntime] {
+    for disturbance in [Disturbance::None, Disturbance::LongHolder] {
         assert_eq!(failed_checks(disturbance, lose_lease), [Check::Leases]);
     }
     assert_eq!(failed_checks(Disturbance::Stall, lose_lease), []);
+}
+
+#[test]
+fn a_blocked_task_may_lose_only_a_grant_that_it_had_not_read() {
+    // This seed reads a grant with about one second left, which is less than its round trip.
+    assert_eq!(failure(&Scenario::of(146_905_634)), None);
+
+    let lose_held_lease = |call: &mut Call| {
+        let resumed = call.started;
+        call.started = ms(0);
+        call.result = Some((ms(1), Outcome::Granted(0)));
+        call.ended = Some((resumed, false));
+    };
+    assert_eq!(failed_checks(Disturbance::BlockedRuntime, lose_held_lease), [Check::Leases]);
 }
 
 #[test]
