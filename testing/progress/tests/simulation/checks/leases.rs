@@ -8,8 +8,10 @@ use crate::{
     scenario::{Disturbance, Lock, ms},
 };
 
-/// The shortest delay that may cost a new holder its lease. A hand-off starts with a claim of 3 s,
-/// and the lease of an acquire that timed out and was repeated counts from its first request.
+/// The first lease of a hand-off.
+const CLAIM: Duration = ms(3_000);
+/// The shortest disturbance that may cost a new holder its lease. It is shorter than a claim, because
+/// the lease of an acquire that timed out and was repeated counts from its first request.
 const HARMFUL_DELAY: Duration = ms(1_000);
 
 impl Judge<'_> {
@@ -47,8 +49,10 @@ impl Judge<'_> {
             _ => self.wait_of(call).end.saturating_sub(self.scenario.ttl).max(call.started),
         };
         let was_disturbed = held_from < self.timeline.calm && ended > self.timeline.disturbed;
-        let delay = self.delay_of(call) + self.scenario.first_backlog();
-        was_disturbed && delay >= HARMFUL_DELAY
+
+        let delay = self.delay_of(call);
+        let outlasts_claim = delay + self.scenario.first_backlog() >= CLAIM;
+        was_disturbed && (delay >= HARMFUL_DELAY || outlasts_claim)
     }
 
     /// Returns how much of the call's lease the disturbance can waste.
@@ -56,9 +60,9 @@ impl Judge<'_> {
         let scenario = self.scenario;
         // The keeper renews a blocked holder's lock, but not a registry's, or a grant that its
         // blocked task has yet to read.
-        let has_guard = self.wait_of(call).end < self.timeline.disturbed;
-        let is_renewed = has_guard && scenario.lock != Lock::Registry;
-        let expires_while_blocked = scenario.blocks(call.request.client) && !is_renewed;
+        let is_blocked_registry =
+            scenario.lock == Lock::Registry && scenario.blocks(call.request.client);
+        let expires_while_blocked = is_blocked_registry || self.was_blocked(call);
 
         match scenario.disturbance {
             Disturbance::Stall | Disturbance::Outage | Disturbance::LostReplies => {

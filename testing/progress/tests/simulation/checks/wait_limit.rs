@@ -95,7 +95,8 @@ impl Judge<'_> {
         }
     }
 
-    fn was_blocked(&self, call: &Call) -> bool {
+    /// Returns `true` if the call's runtime was blocked while it waited.
+    pub(super) fn was_blocked(&self, call: &Call) -> bool {
         self.scenario.blocks(call.request.client)
             && call.started < self.timeline.healed
             && self.wait_of(call).end >= self.timeline.disturbed
