@@ -338,18 +338,24 @@ impl Run {
         let each = (scenario.cost() + scenario.cycle() / 16) * 4;
         let count = u32::try_from(self.active_calls.get()).expect("a small number");
         let limit = stopped + scenario.timeline().period * 2 + each * count;
-        let mut previous = usize::MAX;
-        while self.active_calls.get() > 0 {
-            let is_advancing = self.active_calls.get() < previous;
-            previous = self.active_calls.get();
-            if self.requests() > MAX_REQUESTS && is_advancing {
-                // Many waiters that poll are costly to simulate, but that is no livelock.
-                return None;
-            }
 
+        let mut previous = self.active_calls.get();
+        let mut last_return = stopped;
+        while self.active_calls.get() > 0 {
             let (count, waited) = (self.active_calls.get(), self.now() - stopped);
+            if count < previous {
+                if self.requests() > MAX_REQUESTS {
+                    // Many waiters that poll are costly to simulate, but that is no livelock.
+                    return None;
+                }
+                last_return = self.now();
+            }
+            previous = count;
+
+            // Behind many polls, calls return seconds apart, so the next one gets more requests.
+            let is_exhausted = self.requests() > MAX_REQUESTS * 2;
             let what = format!("{count} calls still wait {waited:?} after the last arrival");
-            if self.now() > limit + HANG_LIMIT || self.requests() > MAX_REQUESTS {
+            if is_exhausted || self.now() > limit.max(last_return) + HANG_LIMIT {
                 self.violate(Check::Hang, what);
                 return None;
             }
