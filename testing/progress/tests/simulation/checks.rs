@@ -4,9 +4,9 @@
 //! which a rare coincidence of timers can exceed, so they are *counted*: `testing/nightly` limits the
 //! number of seeds that fail them. They find faults that only slow the client down.
 //!
-//! No check excuses a call because of its client's requests or replies. However, the manual's bounds
-//! count real round trips, so these include the longest backlog that a server had. A client that
-//! floods its server therefore widens them, which is left to `Cost`, `Runaway` and the yardstick.
+//! No check excuses a call because of its client's requests or replies. However, a round trip in a
+//! bound includes the longest backlog that a server had. A client that floods its server therefore
+//! widens those bounds, so `Cost`, `Runaway` and the yardstick must detect the flood.
 
 mod cost;
 mod leases;

@@ -345,7 +345,8 @@ impl Run {
             let (count, waited) = (self.active_calls.get(), self.now() - stopped);
             if count < previous {
                 if self.requests() > MAX_REQUESTS {
-                    // Many waiters that poll are costly to simulate, but that is no livelock.
+                    // Many waiters that poll are costly to simulate, so the run ends here, without
+                    // checking the remaining calls for a hang or a leak.
                     return None;
                 }
                 last_return = self.now();
