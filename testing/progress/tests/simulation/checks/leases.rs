@@ -8,7 +8,7 @@ use crate::{
     scenario::{Disturbance, Lock, ms},
 };
 
-/// The first lease of a hand-off.
+/// The shortest default claim, which is the first lease of a hand-off.
 const CLAIM: Duration = ms(3_000);
 /// The shortest disturbance that may cost a new holder its lease. It is shorter than a claim, because
 /// the lease of an acquire that timed out and was repeated counts from its first request.

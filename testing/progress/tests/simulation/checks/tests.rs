@@ -88,10 +88,8 @@ fn a_blocked_task_may_lose_only_a_grant_that_it_had_not_read() {
         call.result = Some((ms(1), Outcome::Granted(0)));
         call.ended = Some((resumed, false));
     };
-    assert_eq!(
-        failed_checks(&burst(Disturbance::BlockedRuntime), lose_held_lease),
-        [Check::Leases]
-    );
+    let failed = failed_checks(&burst(Disturbance::BlockedRuntime), lose_held_lease);
+    assert_eq!(failed, [Check::Leases]);
 }
 
 #[test]
@@ -114,11 +112,11 @@ fn a_late_call_after_lost_replies_is_only_counted_up_to_the_ceiling() {
 #[test]
 fn a_call_must_return_soon_after_its_client_is_closed() {
     // The burst starts 9 s before the end of the run.
-    assert!(
-        !failed_checks(&burst(Disturbance::None), return_late(ms(10_000)))
-            .contains(&Check::Closing)
-    );
-    assert!(
-        failed_checks(&burst(Disturbance::None), return_late(ms(12_000))).contains(&Check::Closing)
-    );
+    let scenario = burst(Disturbance::None);
+
+    let failed = failed_checks(&scenario, return_late(ms(10_000)));
+    assert!(!failed.contains(&Check::Closing));
+
+    let failed = failed_checks(&scenario, return_late(ms(12_000)));
+    assert!(failed.contains(&Check::Closing));
 }
