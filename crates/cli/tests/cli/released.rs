@@ -13,6 +13,10 @@
 //!
 //! Releases 0.1.3 to 0.1.8 did the same, and also ran `resize` and the commands that take
 //! `--holder`.
+//!
+//! Release 0.1.9 did the same with only its command line and Python package, so it left no latch or
+//! re-entrant lock, and its tickets have no JSON form. `acquire` took the lease with a chosen
+//! token, which is therefore the last line of `acquire.jsonl` instead of a ticket.
 
 use std::{
     fs,
@@ -46,6 +50,7 @@ const V0_1_5: Release = Release("0.1.5");
 const V0_1_6: Release = Release("0.1.6");
 const V0_1_7: Release = Release("0.1.7");
 const V0_1_8: Release = Release("0.1.8");
+const V0_1_9: Release = Release("0.1.9");
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
@@ -113,13 +118,17 @@ impl Release {
         format!("sqlite:{}", path.display())
     }
 
-    /// Reads a ticket, and asserts that its text and JSON forms are still written the same way.
+    /// Reads a ticket, and asserts that each recorded form is still written the same way.
     fn ticket(self, name: &str) -> Ticket {
         let forms = self.read(&format!("{name}.txt"));
-        let (text, json) = forms.trim().split_once('\n').unwrap();
-        assert_eq!(serde_json::from_str::<Ticket>(json).unwrap().to_text(), text);
+        let mut forms = forms.lines();
+        let text = forms.next().unwrap();
         let ticket: Ticket = text.parse().unwrap();
-        assert_eq!(serde_json::to_string(&ticket).unwrap(), json);
+        assert_eq!(ticket.to_text(), text);
+        if let Some(json) = forms.next() {
+            assert_eq!(serde_json::from_str::<Ticket>(json).unwrap().to_text(), text);
+            assert_eq!(serde_json::to_string(&ticket).unwrap(), json);
+        }
         ticket
     }
 }
@@ -252,50 +261,62 @@ async fn redis_records_of_0_1_8_are_fully_read() {
 }
 
 #[tokio::test]
+async fn redis_records_of_0_1_9_are_fully_read() {
+    let server = V0_1_9.redis();
+    check(V0_1_9, "redis", &server.url(), &["ticket"]).await;
+}
+
+#[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_2_is_fully_read_needs_postgres() {
-    check_table(V0_1_2).await;
+    check_table(V0_1_2, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_3_is_fully_read_needs_postgres() {
-    check_table(V0_1_3).await;
+    check_table(V0_1_3, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_4_is_fully_read_needs_postgres() {
-    check_table(V0_1_4).await;
+    check_table(V0_1_4, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_5_is_fully_read_needs_postgres() {
-    check_table(V0_1_5).await;
+    check_table(V0_1_5, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_6_is_fully_read_needs_postgres() {
-    check_table(V0_1_6).await;
+    check_table(V0_1_6, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_7_is_fully_read_needs_postgres() {
-    check_table(V0_1_7).await;
+    check_table(V0_1_7, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_8_is_fully_read_needs_postgres() {
-    check_table(V0_1_8).await;
+    check_table(V0_1_8, &["ticket", "ticket-chosen"]).await;
 }
 
-async fn check_table(release: Release) {
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn table_of_0_1_9_is_fully_read_needs_postgres() {
+    check_table(V0_1_9, &["ticket"]).await;
+}
+
+async fn check_table(release: Release, tickets: &[&str]) {
     let server = release.postgres();
-    check(release, "postgres", &server.url(), &["ticket", "ticket-chosen"]).await;
+    check(release, "postgres", &server.url(), tickets).await;
 
     let fixture = release.fixture(&server.url());
     let init = fixture.run(["init", "--json"]).objects();
@@ -358,8 +379,14 @@ async fn sqlite_file_of_0_1_8_is_fully_read() {
 }
 
 #[tokio::test]
+async fn sqlite_file_of_0_1_9_is_fully_read() {
+    let folder = tempfile::tempdir().unwrap();
+    check(V0_1_9, "sqlite", &V0_1_9.sqlite(folder.path()), &["ticket"]).await;
+}
+
+#[tokio::test]
 async fn version_2_tickets_are_adopted() {
-    for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8] {
+    for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8, V0_1_9] {
         let server = release.redis();
         for dialect in ["redislock", "redislock-fenced"] {
             let ticket = release.ticket(&format!("redis/ticket-{dialect}"));
@@ -413,9 +440,14 @@ fn json_keeps_the_fields_of_0_1_8() {
 }
 
 #[test]
+fn json_keeps_the_fields_of_0_1_9() {
+    check_json(V0_1_9);
+}
+
+#[test]
 fn run_report_keeps_its_released_fields() {
     let server = RedisServer::start();
-    for release in [V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8] {
+    for release in [V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8, V0_1_9] {
         let fixture = release.fixture(&server.url());
         assert_eq!(fixture.run(["run", "job", "--report", "report", "--", "true"]).code, 0);
         let varying = ["wait_ms", "hold_ms", "fencing_token", "host", "started_at", "finished_at"];
@@ -452,6 +484,11 @@ fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_7() {
 #[test]
 fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_8() {
     check_json_of_resize_and_of_one_holder(V0_1_8);
+}
+
+#[test]
+fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_9() {
+    check_json_of_resize_and_of_one_holder(V0_1_9);
 }
 
 fn check_json_of_resize_and_of_one_holder(release: Release) {
