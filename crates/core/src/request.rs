@@ -119,6 +119,12 @@ pub struct AcquireRequest {
     /// one's [`value`](crate::Holder::value) if it has one, otherwise its proof. Naming them keeps
     /// a delayed copy of the request from taking over a later holder. Do not combine with `place`.
     pub replaces: Vec<Proof>,
+    /// Whether the store must keep a grant that its replicas or disk do not acknowledge. The
+    /// request still fails, and the caller must release the token or use it.
+    ///
+    /// A quorum sets this, because the other nodes may grant the lease, and its renewals then count
+    /// this node's copy.
+    pub keep_unacknowledged: bool,
 }
 
 impl AcquireRequest {
@@ -146,6 +152,7 @@ impl AcquireRequest {
             mode: Mode::Exclusive,
             chosen_token: None,
             replaces: Vec::new(),
+            keep_unacknowledged: false,
         }
     }
 

@@ -63,6 +63,12 @@ pub type StoreResult<A> = Result<Reply<A>, StoreError>;
 ///     only after that operation completes, and the grant goes only to its waiter. An entry whose
 ///     listener is definitely gone is skipped, in the same operation if the store can detect that.
 /// 12. **Closing is final.** After `close`, every operation fails with `Closed` and `NotDone`.
+/// 13. **A token or value whose release may still arrive never counts as holding the lock.** A store
+///     may release a grant itself, as when its replicas do not acknowledge it, unless the request
+///     sets [`keep_unacknowledged`](fencelock_core::AcquireRequest::keep_unacknowledged). While that
+///     release may still arrive, the store neither grants nor extends a lease that it could free,
+///     in spite of rule 3. A caller must not reuse a token that it has released, or that a quorum
+///     did not grant.
 ///
 /// Each store must implement every lock operation itself.
 ///

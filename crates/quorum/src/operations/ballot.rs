@@ -70,6 +70,9 @@ async fn vote(quorum: &Arc<Quorum>, request: &AcquireRequest, by: Moment) -> Sto
     asked.proposed = proposal.token;
     asked.binding = Binding::Unbound;
     asked.reserve = 0;
+    // Renewals count every copy, even those of another process with a ticket, so only a lost ballot
+    // may release one.
+    asked.keep_unacknowledged = true;
     // A fair queue entry would be handed the lock on individual nodes.
     if !request.barging {
         asked.place = None;
@@ -396,6 +399,7 @@ impl Late<Acquired> for Ballot {
                     self.sweeping.sweep(node, After::Anything);
                 }
             }
+            Err(error) if error.is_grant_kept() => self.sweeping.sweep(node, After::Anything),
             Err(error) if error.outcome() == Outcome::Unknown => {
                 self.sweeping.sweep(node, After::Stray(self.deadlines[node]));
             }
@@ -454,6 +458,7 @@ fn suspicion(result: &Option<NodeResult<Acquired>>, entries: QueueEntries) -> Op
             Acquired::Queued(_) if entries == QueueEntries::Removed => Some(Suspicion::Queued),
             _ => None,
         },
+        Some(Err(error)) if error.is_grant_kept() => Some(Suspicion::Granted),
         Some(Err(error)) if error.outcome() == Outcome::Unknown => Some(Suspicion::Unknown),
         Some(Err(_)) => None,
     }

@@ -2,18 +2,21 @@
 //!
 //! Releases are not acknowledged. A release lost in a failover leaves the lock held until it
 //! expires, which does not violate mutual exclusion.
+//!
+//! A grant that is not acknowledged is withdrawn with a release. While that release may still
+//! arrive, no lease that it could free is granted or renewed (rule 13 of the store contract).
 
 use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged, Grant,
-    HealRequest, Healed, InspectRequest, Inspection, LockName, Mode, Moment, Novelty,
-    RaiseFenceRequest, Raised, ReleaseRequest, RenewRequest, Renewed, Wakeup,
+    HealRequest, Healed, InspectRequest, Inspection, LockName, Mode, Moment, Names, Novelty, Proof,
+    RaiseFenceRequest, Raised, Refusal, ReleaseRequest, RenewRequest, Renewed, Token, Wakeup,
 };
 use fencelock_store::{Outcome, Reply, Store, StoreError, StoreErrorKind, StoreResult, WakeupSink};
 use futures_util::future::try_join_all;
 
-use super::RedisStore;
+use super::{RedisStore, withdrawals};
 use crate::executor::{
     Executor,
     acknowledge::{Acknowledgement, Key},
@@ -38,6 +41,19 @@ impl Acknowledged<'_> {
     ) -> StoreResult<Acquired> {
         let clock = &self.executor.clock;
         let sent = clock.now();
+
+        if let Some(release) = self.store.withdrawals.repeat(request.token, sent) {
+            // Release first, or the caller's next token could find the lock busy with this one.
+            let reply = self.store.release(&release, by).await?;
+            return Ok(reply.map(|_| Acquired::Refused(Refusal::TokenRetired)));
+        }
+
+        // Every other value begins with its own token.
+        let chosen_value = request.chosen_token.as_ref().map(|_| request.value());
+        if self.may_be_withdrawn(&request.names, request.token, chosen_value.as_ref()) {
+            return Err(value_withdrawn());
+        }
+
         let reply = self.store.acquire(request, by).await?;
         let Acquired::Granted(grant) = &reply.answer else { return Ok(reply) };
 
@@ -80,17 +96,53 @@ impl Acknowledged<'_> {
             return Err(unknown(error));
         }
 
+        if request.keep_unacknowledged {
+            return Err(unknown(error).grant_kept());
+        }
+        Err(self.withdraw(request, error, by).await)
+    }
+
+    /// Releases a grant that was not acknowledged, and adds the result to `error`.
+    async fn withdraw(
+        &self,
+        request: &AcquireRequest,
+        error: StoreError,
+        by: Moment,
+    ) -> StoreError {
+        let clock = &self.executor.clock;
+        let withdrawals = &self.store.withdrawals;
+
         let mut release = ReleaseRequest::new(request.names.clone(), request.token);
         release.retain = request.retain;
         release.value = Some(Arc::new(request.value()));
+        if withdrawals.remember(&release, clock.now()).is_err() {
+            return unknown(error).grant_kept();
+        }
+
+        let result = self.store.release(&release, by).await;
+
+        // If the connection resent the release, the reply accounts for only one copy.
+        let may_still_arrive = match &result {
+            Ok(reply) => !reply.once,
+            Err(error) => error.outcome() == Outcome::Unknown,
+        };
+        if !may_still_arrive {
+            withdrawals.forget(release.token, clock.now());
+        }
 
         // Any reply means that the token holds nothing now or later.
-        let (outcome, what) = match self.store.release(&release, by).await {
+        let (outcome, what) = match result {
             Ok(_) => (Outcome::NotDone, "the lock was released"),
             Err(_) => (Outcome::Unknown, "the lock may or may not have been released"),
         };
         let message = format!("{error}; {what}");
-        Err(StoreError::new(error.kind(), outcome, message).with_source_of(error))
+        StoreError::new(error.kind(), outcome, message).with_source_of(error)
+    }
+
+    /// Returns `true` if an earlier withdrawal may still arrive and free this lease.
+    fn may_be_withdrawn(&self, names: &Names, token: Token, value: Option<&Proof>) -> bool {
+        let compared_value = value.filter(|_| self.store.capabilities().whole_values);
+        self.store.withdrawals.may_free(names, token, compared_value, self.executor.clock.now())
     }
 
     /// Returns how long to keep asking for the acknowledgement of a grant whose withdrawal would
@@ -122,6 +174,13 @@ impl Acknowledged<'_> {
         let mut reply = self.store.renew(batch, by).await?;
 
         let extended = |response: &Renewed| matches!(response, Renewed::Extended { .. });
+        for (request, response) in batch.iter().zip(&mut reply.answer) {
+            let value = request.value.as_deref();
+            if extended(response) && self.may_be_withdrawn(&request.names, request.token, value) {
+                *response = Renewed::Unknown;
+            }
+        }
+
         let mut confirmations = Vec::new();
         for (request, response) in batch.iter().zip(&reply.answer) {
             if !extended(response) {
@@ -240,6 +299,15 @@ impl Acknowledged<'_> {
 /// Reports an operation that executed but may not survive a failover.
 fn unknown(error: StoreError) -> StoreError {
     error.with_outcome(Outcome::Unknown)
+}
+
+fn value_withdrawn() -> StoreError {
+    let minutes = withdrawals::LIFETIME.as_secs() / 60;
+    let message = format!(
+        "an earlier grant with the same chosen token and raw metadata was not acknowledged, and its \
+         release may still arrive; use other metadata, or retry in {minutes} minutes"
+    );
+    StoreError::new(StoreErrorKind::NotAcknowledged, Outcome::NotDone, message)
 }
 
 /// Turns hand-offs into retry hints. A hand-off is not acknowledged, but the waiter's own request

@@ -127,6 +127,12 @@ impl RedisStoreBuilder {
     /// proceeds only after its own request is acknowledged. It keeps trying for two thirds of its
     /// claim before it releases the lock and loses its position.
     ///
+    /// If that release gets no reply, it may still arrive. For 20 minutes, the store then refuses
+    /// the same token with `TokenRetired`, and confirms no renewal of it. In the redislock dialects,
+    /// an acquire that would write the same value fails with `NotAcknowledged` for as long. With
+    /// 1,024 such releases outstanding, the store leaves further ones to the caller, as it does for
+    /// [`keep_unacknowledged`](fencelock_core::AcquireRequest::keep_unacknowledged).
+    ///
     /// This adds one connection per runtime, and two round trips plus replication latency per
     /// grant.
     pub fn acknowledge(mut self, level: Acknowledge) -> Self {
@@ -285,7 +291,14 @@ impl RedisStoreBuilder {
             ..Executor::new(connections, keys)
         });
         let prefix = self.prefix.map(Arc::from);
-        let store = RedisStore { executor, url, dialect: self.dialect, prefix, acknowledgement };
+        let store = RedisStore {
+            executor,
+            url,
+            dialect: self.dialect,
+            prefix,
+            acknowledgement,
+            withdrawals: Arc::default(),
+        };
 
         warn_of_stray_characters(&store);
         Ok(store)

@@ -1,5 +1,6 @@
 //! Tests the client on quorums of memory stores with a manual clock, and of real servers.
 
+mod acknowledged;
 mod contention;
 mod observer;
 mod redisson;

@@ -2,6 +2,7 @@
 
 mod replica_disk;
 mod sync_policy;
+mod withdrawals;
 
 use std::{
     sync::{Arc, Mutex},
