@@ -368,52 +368,26 @@ mod tests {
         }
     }
 
-    /// Two of three waiters die between the hand-off and its notification. The third must get the
-    /// lock without delay, even if another connection is writing.
+    /// The waiter may have found its grant by polling, and left with the lock.
     #[test]
-    fn hand_off_to_a_waiter_that_just_died_goes_to_the_next() {
-        for in_use in [false, true] {
-            let folder = tempfile::tempdir().expect("a folder");
-            let path = folder.path().join("locks.db");
-            rt::block_on(async {
-                let store = SqliteStore::open(&path).expect("a path");
-                let (first, _) = acquire(&store, None).await;
-                let mut tokens = Vec::new();
-                let mut subscribers = Vec::new();
-                for _ in 0..3 {
-                    let subscriber = store
-                        .listen(Arc::new(NullSink), Moment::NEVER)
-                        .await
-                        .expect("a subscription");
-                    let (token, answer) = acquire(&store, Some(subscriber.listener)).await;
-                    assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
-                    tokens.push(token);
-                    subscribers.push(subscriber);
-                }
-                let release = ReleaseRequest::new(names(), first);
-                let step = |transaction: &Transaction<'_>| {
-                    transaction.release(store.inner.rules, &release)
-                };
-                let done = store
-                    .inner
-                    .attempt(&Call::Release(first), &step)
-                    .expect("the file is not busy");
-                assert_eq!(holder(&store).await, Some(tokens[0]));
-                subscribers.drain(..2);
-                let other = rusqlite::Connection::open(&path).expect("a connection");
-                if in_use {
-                    other.execute_batch("BEGIN IMMEDIATE").expect("a transaction");
-                }
-                store.inner.deliver(done.outbox);
-                if in_use {
-                    assert_eq!(holder(&store).await, Some(tokens[0]));
-                    other.execute_batch("COMMIT").expect("a commit");
-                    while holder(&store).await != Some(tokens[2]) {
-                        rt::yield_now().await;
-                    }
-                }
-                assert_eq!(holder(&store).await, Some(tokens[2]));
-            });
-        }
+    fn waiter_that_exits_before_its_wakeup_keeps_the_lock() {
+        let folder = tempfile::tempdir().expect("a folder");
+        rt::block_on(async {
+            let store = SqliteStore::open(folder.path().join("locks.db")).expect("a path");
+            let (first, _) = acquire(&store, None).await;
+            let subscriber = store.listen(Arc::new(NullSink), Moment::NEVER).await;
+            let subscriber = subscriber.expect("a subscription");
+            let (waiter, answer) = acquire(&store, Some(subscriber.listener)).await;
+            assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
+
+            let release = ReleaseRequest::new(names(), first);
+            let step =
+                |transaction: &Transaction<'_>| transaction.release(store.inner.rules, &release);
+            let done = store.inner.attempt(&Call::Release(first), &step).expect("a commit");
+            drop(subscriber);
+            store.inner.deliver(done.outbox);
+
+            assert_eq!(holder(&store).await, Some(waiter));
+        });
     }
 }

@@ -18,10 +18,9 @@ use std::{
         Arc, Mutex, MutexGuard, TryLockError,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
-use fencelock_core::{Moment, ReleaseRequest, Rules};
+use fencelock_core::{Moment, Rules};
 use fencelock_store::{
     BoxFuture, Outcome, Reply, StoreError, StoreErrorKind, StoreResult, fork, rt,
     transactional::Call,
@@ -156,44 +155,8 @@ impl Executor {
     }
 
     /// Sends the notifications of a committed transaction.
-    ///
-    /// A lease handed to a dead waiter is passed on at once, without relying on further polling. If
-    /// the file is busy, a task on the caller's runtime does it. Failing that, the lease expires.
-    pub(crate) fn deliver(self: &Arc<Self>, outbox: Outbox) {
-        let mut dead = outbox.send(&self.path, &self.backlog);
-        for _ in 0..PASSED_ON_AT_ONCE {
-            let Some(request) = dead.pop() else { return };
-            let step = |transaction: &Transaction<'_>| transaction.release(self.rules, &request);
-            match self.attempt(&Call::Release(request.token), &step) {
-                Ok(done) => {
-                    let also_dead = done.outbox.send(&self.path, &self.backlog);
-                    dead.extend(also_dead);
-                }
-                Err(_) => {
-                    dead.push(request);
-                    break;
-                }
-            }
-        }
-
-        if !dead.is_empty() {
-            self.release_in_background(dead);
-        }
-    }
-
-    /// Releases the leases of dead waiters. Each release in turn notifies the next waiter.
-    fn release_in_background(self: &Arc<Self>, dead: Vec<ReleaseRequest>) {
-        let executor = Arc::clone(self);
-        rt::try_spawn(async move {
-            let by = executor.options.clock.now().saturating_add(PASSED_ON_WITHIN);
-            for request in dead {
-                let call = Call::Release(request.token);
-                let release = executor.run(call, by, &request, |transaction, rules, request| {
-                    transaction.release(rules, request)
-                });
-                let _ = release.await;
-            }
-        });
+    pub(crate) fn deliver(&self, outbox: Outbox) {
+        outbox.send(&self.path, &self.backlog);
     }
 
     /// Creates or recovers the file on a blocking thread.
@@ -368,10 +331,6 @@ impl Executor {
     }
 }
 
-/// How many dead waiters are skipped inline before a task takes over.
-const PASSED_ON_AT_ONCE: u32 = 16;
-/// By this time, even a long claim has expired.
-const PASSED_ON_WITHIN: Duration = Duration::from_secs(5);
 /// About a second. After that, the connection closes when the last clone of the store is dropped.
 const CLOSE_POLLS: u32 = 1_000;
 /// About a quarter of a second.

@@ -12,7 +12,7 @@ use rusqlite::Result;
 
 use crate::{
     tables::{queue_entry, row::Bound, transaction::Transaction},
-    wakeups::outbox::{Notification, PassOn},
+    wakeups::outbox::Notification,
 };
 
 /// How many dead waiters one transaction removes before it treats the queue as empty. Checking one
@@ -240,8 +240,7 @@ impl QueueStorage for WaitQueues<'_, '_> {
     fn offer(&mut self, index: usize, place: &QueueEntry, wakeup: Wakeup) -> Delivery {
         let queue = &mut self.queues[index];
         if let Some(listener) = place.listener {
-            let offer = Some(PassOn::new(queue.name, place.token, place.retain));
-            let delivery = self.transaction.notify(Notification { listener, wakeup, offer });
+            let delivery = self.transaction.notify(Notification { listener, wakeup });
             if delivery == Delivery::Nobody {
                 return Delivery::Nobody;
             }
@@ -257,6 +256,6 @@ impl QueueStorage for WaitQueues<'_, '_> {
     }
 
     fn tell(&mut self, listener: ListenerId, wakeup: Wakeup) {
-        let _ = self.transaction.notify(Notification { listener, wakeup, offer: None });
+        let _ = self.transaction.notify(Notification { listener, wakeup });
     }
 }

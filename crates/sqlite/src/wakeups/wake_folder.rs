@@ -45,7 +45,7 @@ pub(crate) enum ListenerState {
 }
 
 /// Returns whether the error proves that the socket is closed or shut down, or its process is gone.
-pub(crate) fn is_listener_gone(error: &io::Error) -> bool {
+fn is_listener_gone(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::NotFound
