@@ -1,12 +1,13 @@
 //! Restores a lease on a node that lost it, while a majority provably still has it.
 //!
-//! The metadata and fencing token are read from that majority. A healed node counts only from its
-//! next renewal. Healing stops once a release begins, and a concurrent heal is released again.
+//! The owner, metadata and fencing token are read from an inspection, which must show this lease or
+//! its owner. A healed node counts only from its next renewal. Healing stops once a release begins,
+//! and a concurrent heal is released again.
 
 use std::sync::Arc;
 
 use fencelock_core::{
-    HealRequest, Healed, InspectRequest, Inspection, Moment, NotHeld, Proof, ReleaseRequest,
+    HealRequest, Healed, InspectRequest, Inspection, Mode, Moment, NotHeld, Proof, ReleaseRequest,
     Released, RenewRequest,
 };
 use fencelock_store::{Outcome, Reply, StoreError, StoreResult, rt};
@@ -96,15 +97,22 @@ impl Healing {
             None => (None, Vec::new()),
         };
         let proof = Some(Proof::from(renewed.token));
-        // An inspection does not list every hold of an owner, but the renewal proved this one.
-        if owner.is_none() && holder.proof != proof {
+        let own_hold = others.into_iter().find(|hold| hold.proof == proof);
+
+        // If a node is silent, the inspection can show a rival's vote as the holder. It does not
+        // list every hold of an owner, but the renewal proved this one.
+        let shows_token = holder.proof == proof || own_hold.is_some();
+        let shows_owner = match &renewed.mode {
+            Some(Mode::Owned(own)) => owner.as_ref() == Some(own),
+            _ => false,
+        };
+        if !shows_token && !shows_owner {
             return None;
         }
 
         let mut request = HealRequest::new(renewed.names.clone(), renewed.token, renewed.ttl);
         request.retain = renewed.retain;
-        let own = others.into_iter().find(|hold| hold.proof == proof);
-        request.metadata = own.map_or(holder.metadata, |hold| hold.metadata);
+        request.metadata = own_hold.map_or(holder.metadata, |hold| hold.metadata);
 
         if quorum.can.fencing {
             request.fencing_token = match owner {

@@ -3,7 +3,8 @@
 use fencelock_store::{
     Fault, Operation, Store, StoreError, StoreErrorKind,
     core::{
-        FencingToken, InspectRequest, Inspection, Mode, Owner, ReleaseRequest, Released, Token,
+        FencingToken, InspectRequest, Inspection, Mode, Owner, ReleaseRequest, Released,
+        RenewRequest, Token,
     },
     rt,
 };
@@ -115,4 +116,72 @@ async fn a_re_entry_without_a_majority_is_undone_and_leaves_the_outer_hold() {
         assert_eq!(holds(&fixture, node).await, 1);
     }
     assert_eq!(fixture.held_on(outer), [0, 1, 2]);
+}
+
+fn owned_by(owner: &str) -> Mode {
+    Mode::Owned(Owner::new(owner).expect("an owner"))
+}
+
+/// Renews a lease that node 0 lacks, and returns how many heals that sends. Node 2 does not answer
+/// the inspection, so node 0's holder, if any, is as likely as node 1's.
+async fn heals_after_renewal(fixture: &Fixture, token: Token, mode: Option<Mode>) -> u64 {
+    let mut renewal = RenewRequest::new(name(), token, request(token).ttl);
+    renewal.mode = mode;
+    fixture.nodes[2].inject(Operation::Inspect, DOWN);
+
+    let renewed = fixture.store.renew(&[renewal], fixture.by()).await.expect("a reply").answer;
+    assert!(renewed[0].remaining().is_some(), "{renewed:?}");
+
+    // These nodes reply at once, so any heal follows its inspection in the same poll.
+    fixture.until("the lock is inspected", || fixture.nodes[2].calls(Operation::Inspect) > 0).await;
+    fixture.nodes.iter().map(|node| node.calls(Operation::Heal)).sum()
+}
+
+/// Takes the lock in `mode` on `nodes` only.
+async fn occupy_as(fixture: &Fixture, nodes: &[usize], mode: &Mode) -> Token {
+    let mut request = request(rt::fresh_token());
+    request.mode = mode.clone();
+
+    for &node in nodes {
+        let reply = fixture.nodes[node].acquire(&request, fixture.by()).await.expect("a reply");
+        let _ = granted(reply.answer);
+    }
+    request.token
+}
+
+#[tokio::test]
+async fn lease_is_not_healed_as_a_hold_of_another_owner() {
+    for (mode, is_known) in [(owned_by("a"), true), (owned_by("a"), false), (Mode::Exclusive, true)]
+    {
+        let fixture = Fixture::new(3);
+        occupy_as(&fixture, &[0], &owned_by("b")).await;
+        let token = occupy_as(&fixture, &[1, 2], &mode).await;
+
+        let heals = heals_after_renewal(&fixture, token, is_known.then_some(mode.clone())).await;
+
+        assert_eq!(heals, 0, "{mode:?}, known: {is_known}");
+    }
+}
+
+#[tokio::test]
+async fn hold_is_healed_if_the_inspection_shows_its_token() {
+    let fixture = Fixture::new(3);
+    let token = occupy_as(&fixture, &[1, 2], &owned_by("a")).await;
+
+    let heals = heals_after_renewal(&fixture, token, None).await;
+
+    assert_eq!(heals, 1);
+}
+
+#[tokio::test]
+async fn hold_is_healed_if_the_inspection_shows_only_its_owner() {
+    let fixture = Fixture::new(3);
+    let mode = owned_by("a");
+    // The inspection describes the node with fewer holds, which is the one that lacks this hold.
+    occupy_as(&fixture, &[0, 1, 2], &mode).await;
+    let token = occupy_as(&fixture, &[1, 2], &mode).await;
+
+    let heals = heals_after_renewal(&fixture, token, Some(mode)).await;
+
+    assert_eq!(heals, 1);
 }
