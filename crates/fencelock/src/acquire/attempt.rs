@@ -24,11 +24,12 @@ use self::send::Sending;
 pub(super) use self::single::{attempt, once};
 use super::{
     plan::{LeaseOptions, Plan},
+    wait_state::WaitState,
     withdrawal::TokenOffer,
 };
 use crate::{
     engine::{
-        Context, InFlight, Job, Outstanding, REQUEST_IN_FLIGHT, WindowSlot, release_unconfirmed,
+        AbandonedRequest, Context, InFlight, Job, Outstanding, REQUEST_IN_FLIGHT, WindowSlot,
     },
     lease::{Copies, Mailbox, RouteGuard, Subscriber},
     types::{Error, metadata, sync::try_spawn},
@@ -122,6 +123,40 @@ impl PendingAcquire {
         if let Some(mut latest) = self.latest.take() {
             *latest = self.request.token;
         }
+    }
+
+    /// Ends an attempt of the call `wait`, and cleans up after it now or when that call ends.
+    ///
+    /// If the call's next attempt writes the same value, a late release could delete its lock. That
+    /// attempt re-takes any lease of this one, so no release is needed until the call ends.
+    fn end(mut self, wait: &mut WaitState<'_>) {
+        let has_reused_value = self.latest.is_some();
+        if !has_reused_value {
+            return;
+        }
+
+        // The next attempt may need the slot, and `close` must not wait for a reply.
+        self.slot = None;
+        self.report_to_close(false);
+
+        // The attempt that this replaces has lost its right to release.
+        if let Some(abandoned) = self.abandon() {
+            wait.abandoned = Some(Box::new(abandoned));
+        }
+    }
+
+    /// Gives up the token. Returns its clean-up if it may have a lease or a queue entry.
+    fn abandon(&mut self) -> Option<AbandonedRequest> {
+        if !self.needs_clean_up() {
+            return None;
+        }
+
+        self.become_latest();
+        let job = self.clean_up();
+        self.in_flight.count = 0;
+        self.queued = false;
+
+        Some(AbandonedRequest::new(&self.context, job, self.outstanding.take(), self.slot.take()))
     }
 
     /// Lets the keeper release this token if the task stalls.
@@ -257,14 +292,6 @@ impl Drop for PendingAcquire {
         self.sending = None;
         // Clean up even after a withdrawal, which may have overtaken the request.
         self.keep_token();
-        if !self.needs_clean_up() {
-            return;
-        }
-
-        self.become_latest();
-        let is_taken_over = self.outstanding.as_ref().is_some_and(Outstanding::is_taken_over);
-        if !is_taken_over {
-            release_unconfirmed(&self.context, self.clean_up(), self.slot.take());
-        }
+        drop(self.abandon());
     }
 }

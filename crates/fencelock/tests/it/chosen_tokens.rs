@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fencelock::{
-    Client, ErrorKind, LossReason, Mutex, Released, RwLock,
+    Client, Error, ErrorKind, Guard, LossReason, Mutex, Released, RwLock,
     admin::{IfUsed, Inspection},
     config::RestartGuard,
     store::StoreErrorKind,
@@ -11,8 +11,12 @@ use fencelock::{
     token::{ChosenToken, Ticket},
 };
 use fencelock_testkit::{RedisCluster, RedisServer};
+use tokio::task::JoinHandle;
 
-use crate::redislock::{Fixture, HOUR, MINUTE, assert_ttl, try_take};
+use crate::{
+    redislock::{Fixture, HOUR, MINUTE, assert_ttl, try_take},
+    support::until,
+};
 
 fn quorum(servers: &[RedisServer]) -> fencelock::config::QuorumBuilder {
     Client::quorum_builder(servers.iter().map(RedisServer::url))
@@ -231,6 +235,43 @@ async fn failed_retake_leaves_the_guard_releasable() {
         mutex.lock().await.unwrap_err();
         assert_eq!(guard.release().await, Released::Held, "{verb:?}");
     }
+}
+
+/// Starts a call for a busy lock, whose attempts all write the same value. Returns once the first
+/// attempt has ended with a request that may still arrive.
+async fn call_in_its_second_attempt(redis: &Fixture) -> JoinHandle<Result<Guard, Error>> {
+    redis.server.cli(&["SET", "k", "rival", "EX", "3600"]);
+    redis.store.inject(Operation::Acquire, Fault::LostRequest);
+
+    let mutex = chosen(redis.mutex(), "w").raw_metadata("same").wait(MINUTE);
+    let call = tokio::spawn(async move { mutex.lock().await });
+    until("the second attempt starts", || redis.store.calls(Operation::Inspect) > 1).await;
+    call
+}
+
+/// Such a release could arrive late, and delete the lock of the next attempt.
+#[tokio::test]
+async fn call_sends_no_release_between_attempts_with_the_same_value() {
+    let redis = Fixture::new();
+    let call = call_in_its_second_attempt(&redis).await;
+
+    redis.server.cli(&["DEL", "k"]);
+    let guard = call.await.unwrap().unwrap();
+
+    assert_eq!(redis.store.calls(Operation::Release), 0);
+    assert_eq!(guard.release().await, Released::Held);
+}
+
+#[tokio::test]
+async fn cancelled_call_releases_its_earlier_attempt_with_the_same_value() {
+    let redis = Fixture::new();
+    let call = call_in_its_second_attempt(&redis).await;
+
+    call.abort();
+    // This is what the lost request writes if it arrives after all.
+    redis.server.cli(&["SET", "k", "wsame", "EX", "3600"]);
+
+    until("the lock is free", || redis.server.cli(&["EXISTS", "k"]) == redis::Value::Int(0)).await;
 }
 
 #[tokio::test]

@@ -49,7 +49,9 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
         }
     }
 
-    send_until_certain(&mut pending, wait).await
+    let result = send_until_certain(&mut pending, wait).await;
+    pending.end(wait);
+    result
 }
 
 /// Sends the request, and repeats it while its outcome is unknown and there is time.
