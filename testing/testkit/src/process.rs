@@ -117,13 +117,28 @@ impl Process {
     /// # Panics
     ///
     /// Panics if the child cannot be spawned.
-    pub fn spawn_with_stdin(mut command: Command) -> Self {
+    pub fn spawn_with_stdin(command: Command) -> Self {
+        Self::capture(command, spawn_tied)
+    }
+
+    /// Like [`Process::spawn_with_stdin`], but the command itself must ensure that it ends with the test.
+    ///
+    /// Tied children are forked one at a time, which is slow if a test has hundreds of threads.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the child cannot be spawned.
+    pub fn spawn_untied(command: Command) -> Self {
+        Self::capture(command, |mut command| command.spawn())
+    }
+
+    fn capture(mut command: Command, spawn: fn(Command) -> std::io::Result<Child>) -> Self {
         let stdout = tempfile::tempfile().expect("a temporary file for stdout");
         let stderr = tempfile::tempfile().expect("a temporary file for stderr");
         command.stdout(stdout.try_clone().expect("dup of stdout's file"));
         command.stderr(stderr.try_clone().expect("dup of stderr's file"));
         let shown = format!("{command:?}");
-        let child = spawn_tied(command).unwrap_or_else(|e| panic!("cannot spawn {shown}: {e}"));
+        let child = spawn(command).unwrap_or_else(|e| panic!("cannot spawn {shown}: {e}"));
         Self { child, stdout, stderr, status: None }
     }
 

@@ -13,9 +13,14 @@
 //! Like TCP, the proxy never leaves a gap in a stream. Once it has dropped a frame, the connection
 //! delivers nothing more in that direction, and [`Proxy::heal`] closes it. A client therefore never
 //! receives another request's reply. `CLIENT REPLY OFF` is not supported.
+//!
+//! A [`Network`] joins the proxies of one client, and starts a fault on all of them at one message.
 
 mod connection;
 mod control;
+mod links;
+mod network;
+mod protocol;
 
 use std::net::TcpStream;
 use std::sync::{Arc, Mutex};
@@ -26,6 +31,9 @@ use crate::port::ReservedPort;
 use crate::process::eventually;
 use crate::redis::RedisServer;
 use control::{Control, Shared};
+
+pub use network::{Fault, Message, Network};
+pub use protocol::Protocol;
 
 /// The timeout for a connection or request to reach the proxy.
 const ARRIVE_WITHIN: Duration = Duration::from_secs(10);
@@ -79,7 +87,7 @@ impl Proxy {
     #[must_use]
     pub fn before_stream(port: u16) -> Self {
         let proxy = Self::start_for_addr(&format!("127.0.0.1:{port}"));
-        proxy.shared.change(|control| control.is_stream = true);
+        proxy.shared.change(|control| control.protocol = Protocol::Stream);
         proxy
     }
 
@@ -87,6 +95,12 @@ impl Proxy {
     #[must_use]
     pub fn url(&self) -> String {
         self.url.clone()
+    }
+
+    /// Returns the port on which the proxy listens.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.port.port()
     }
 
     /// Returns `127.0.0.1:port`.
@@ -306,8 +320,15 @@ impl Drop for Proxy {
 /// Connects a new client to the server, or closes it if the server is down.
 fn open(shared: &Arc<Shared>, client: TcpStream) {
     shared.change(|control| control.connections += 1);
+
+    let mut link = None;
+    if let Some(member) = shared.look(|control| control.member.clone()) {
+        let Some(admitted) = member.admit() else { return };
+        link = Some(admitted);
+    }
+
     if let Ok(server) = TcpStream::connect(&shared.upstream) {
         // Fails only when the process is out of descriptors; the client then sees a close.
-        let _ = connection::run(shared, client, server);
+        let _ = connection::run(shared, link.as_ref(), client, server);
     }
 }

@@ -10,10 +10,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Instant;
 
 use super::control::{Deliver, Direction, Forward, Shared};
+use super::links::{Link, Passage};
+use super::protocol::FrameLength;
 use crate::resp::{self, Splitter};
-
-/// Returns the length of the first frame, or `None` if it is incomplete.
-type FrameLength = fn(&[u8]) -> Result<Option<usize>, resp::Malformed>;
 
 /// A frame, or the end of its stream.
 struct Arrival {
@@ -21,8 +20,14 @@ struct Arrival {
     frame: Option<Vec<u8>>,
 }
 
-/// Forwards frames between two sockets until either end or the proxy closes them.
-pub(super) fn run(shared: &Arc<Shared>, client: TcpStream, server: TcpStream) -> io::Result<()> {
+/// Forwards frames between two sockets until either end or the proxy closes them. The connection
+/// has a link if its proxy belongs to a network.
+pub(super) fn run(
+    shared: &Arc<Shared>,
+    link: Option<&Link>,
+    client: TcpStream,
+    server: TcpStream,
+) -> io::Result<()> {
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let (client_in, client_out) = (client.try_clone()?, client.try_clone()?);
@@ -35,29 +40,47 @@ pub(super) fn run(shared: &Arc<Shared>, client: TcpStream, server: TcpStream) ->
     let (requests, requests_out) = channel();
     let (replies, replies_out) = channel();
     let [counting, forwarding, delivering] = [(); 3].map(|()| Arc::clone(shared));
-    let count = move |frame: &[u8]| {
-        counting.change(|control| control.count_request(&resp::request_name(frame)));
+    let [request_link, reply_link, forward_link, deliver_link] = [(); 4].map(|()| link.cloned());
+    let protocol = shared.look(|control| control.protocol);
+
+    let see_request = move |frame: Option<&[u8]>| {
+        if let Some(frame) = frame {
+            counting.change(|control| control.count_request(&resp::request_name(frame)));
+        }
+        if let Some(link) = &request_link {
+            link.see_request(frame.and_then(|frame| protocol.label(frame)));
+        }
     };
-    let [request_len, reply_len]: [FrameLength; 2] = if shared.look(|control| control.is_stream) {
-        [|bytes| Ok(Some(bytes.len()).filter(|length| *length > 0)); 2]
-    } else {
-        [resp::request_len, resp::frame_len]
+    let see_reply = move |_: Option<&[u8]>| {
+        if let Some(link) = &reply_link {
+            link.see_reply();
+        }
     };
-    std::thread::spawn(move || read(client_in, request_len, &requests, count));
-    std::thread::spawn(move || forward(&forwarding, id, server_out, &requests_out));
-    std::thread::spawn(move || read(server_in, reply_len, &replies, |_| {}));
-    std::thread::spawn(move || deliver(&delivering, id, client_out, &replies_out));
+
+    std::thread::spawn(move || read(client_in, protocol.request_len(), &requests, see_request));
+    std::thread::spawn(move || {
+        forward(&forwarding, id, forward_link.as_ref(), server_out, &requests_out);
+    });
+    std::thread::spawn(move || read(server_in, protocol.reply_len(), &replies, see_reply));
+    std::thread::spawn(move || {
+        deliver(&delivering, id, deliver_link.as_ref(), client_out, &replies_out);
+    });
     Ok(())
 }
 
 /// Splits a stream into frames, and finally queues an end-of-stream marker.
-fn read(mut stream: TcpStream, len: FrameLength, queue: &Sender<Arrival>, seen: impl Fn(&[u8])) {
+fn read(
+    mut stream: TcpStream,
+    len: FrameLength,
+    queue: &Sender<Arrival>,
+    seen: impl Fn(Option<&[u8]>),
+) {
     let mut splitter = Splitter::default();
     let mut chunk = [0; 16 * 1024];
     loop {
         match splitter.next(len) {
             Ok(Some(frame)) => {
-                seen(&frame);
+                seen(Some(&frame));
                 if queue.send(Arrival { at: Instant::now(), frame: Some(frame) }).is_err() {
                     return;
                 }
@@ -69,13 +92,26 @@ fn read(mut stream: TcpStream, len: FrameLength, queue: &Sender<Arrival>, seen: 
             Err(resp::Malformed) => break,
         }
     }
+    seen(None);
     // The other thread may have ended first.
     let _ = queue.send(Arrival { at: Instant::now(), frame: None });
 }
 
 /// Forwards requests to the server.
-fn forward(shared: &Shared, id: u64, mut server: TcpStream, queue: &Receiver<Arrival>) {
+fn forward(
+    shared: &Shared,
+    id: u64,
+    link: Option<&Link>,
+    mut server: TcpStream,
+    queue: &Receiver<Arrival>,
+) {
     for Arrival { at, frame } in queue {
+        // The network counts the request as forwarded when this is dropped.
+        let turn = link.map(Link::await_request_turn);
+        if matches!(turn, Some(None)) {
+            return;
+        }
+
         let name = frame.as_deref().map(resp::request_name).unwrap_or_default();
         if !shared.wait_turn(id, Direction::Request, at, &name) {
             return;
@@ -98,8 +134,20 @@ fn forward(shared: &Shared, id: u64, mut server: TcpStream, queue: &Receiver<Arr
 }
 
 /// Forwards replies to the client, and closes the connection at the end of the stream.
-fn deliver(shared: &Shared, id: u64, mut client: TcpStream, queue: &Receiver<Arrival>) {
+fn deliver(
+    shared: &Shared,
+    id: u64,
+    link: Option<&Link>,
+    mut client: TcpStream,
+    queue: &Receiver<Arrival>,
+) {
     for Arrival { at, frame } in queue {
+        match link.map_or(Passage::Open, Link::await_reply_turn) {
+            Passage::Open => {}
+            Passage::Reset => return shared.change(|control| control.reset(id)),
+            Passage::Closed => break,
+        }
+
         let Some(mut frame) = frame else {
             if shared.wait_turn(id, Direction::Reply, at, "")
                 && !shared.look(|control| control.shows_end(id))

@@ -8,6 +8,10 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use rustix::net::sockopt::set_socket_linger;
+
+use super::links::Member;
+use super::protocol::Protocol;
 use crate::resp;
 
 /// Handshake commands, which faults do not target by default.
@@ -34,8 +38,9 @@ pub(super) struct Lane {
 
 #[derive(Debug, Default)]
 pub(super) struct Control {
-    /// Whether frames are arbitrary pieces of a byte stream instead of RESP values.
-    pub(super) is_stream: bool,
+    pub(super) protocol: Protocol,
+    /// The proxy's place in a network, if it belongs to one.
+    pub(super) member: Option<Member>,
     pub(super) requests_lane: Lane,
     pub(super) replies_lane: Lane,
     pub(super) blackhole: bool,
@@ -178,6 +183,17 @@ impl Control {
         }
     }
 
+    /// Closes a connection so that its client gets a reset instead of the end of the stream.
+    pub(super) fn reset(&mut self, id: u64) {
+        let Some(live) = self.live.remove(&id) else { return };
+
+        // The kernel sends the reset when the connection's threads have dropped the socket.
+        // Shutting down the writing half too would send the end of the stream first.
+        let _ = set_socket_linger(&live.client, Some(Duration::ZERO));
+        let _ = live.client.shutdown(Shutdown::Read);
+        let _ = live.server.shutdown(Shutdown::Both);
+    }
+
     pub(super) fn close_all(&mut self) {
         for live in std::mem::take(&mut self.live).into_values() {
             live.close();
@@ -228,7 +244,7 @@ impl Control {
             (live.drops_requests, live.drops_replies, self.has_silenced) = (true, true, true);
             return if self.forwards_last { Forward::Once } else { Forward::Never };
         }
-        if self.is_stream {
+        if self.protocol != Protocol::Resp {
             // Requests and replies do not pair up, so an action applies to the next reply.
             live.reply_actions.clear();
         }

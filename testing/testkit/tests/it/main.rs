@@ -3,6 +3,7 @@
 mod clock;
 mod cluster;
 mod fake;
+mod network;
 mod postgres;
 mod process;
 mod proxy;
