@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use fencelock_core::{
-    HealRequest, Healed, InspectRequest, Inspection, Mode, Moment, NotHeld, Proof, ReleaseRequest,
-    Released, RenewRequest,
+    HealRequest, Healed, InspectRequest, Inspection, Mode, Moment, NotHeld, Owner, Proof,
+    ReleaseRequest, Released, RenewRequest,
 };
 use fencelock_store::{Outcome, Reply, StoreError, StoreResult, rt};
 
@@ -102,11 +102,7 @@ impl Healing {
         // If a node is silent, the inspection can show a rival's vote as the holder. It does not
         // list every hold of an owner, but the renewal proved this one.
         let shows_token = holder.proof == proof || own_hold.is_some();
-        let shows_owner = match &renewed.mode {
-            Some(Mode::Owned(own)) => owner.as_ref() == Some(own),
-            _ => false,
-        };
-        if !shows_token && !shows_owner {
+        if !shows_token && !self.is_own(owner.as_ref()?, by).await {
             return None;
         }
 
@@ -123,6 +119,22 @@ impl Healing {
         }
         request.owner = owner;
         Some(request)
+    }
+
+    /// Returns `true` if the renewed lease is a hold of `owner`.
+    async fn is_own(&self, owner: &Owner, by: Moment) -> bool {
+        if let Some(mode) = &self.renewed.mode {
+            return matches!(mode, Mode::Owned(own) if own == owner);
+        }
+
+        // The caller has only the token. A majority that shows one owner shares a node with the
+        // majority that renewed the lease, and a node has the holds of only one owner.
+        let mut request = InspectRequest::new(self.renewed.names.first().clone());
+        request.confirm = true;
+        let Ok(seen) = inspect::inspect(&self.quorum, &request, by).await else { return false };
+        let Inspection::Held(holder) = seen.answer else { return false };
+
+        holder.sharing.is_some_and(|sharing| sharing.owner.as_ref() == Some(owner))
     }
 
     fn roll_back(&self, healed: &NodeResult<Healed>) {

@@ -122,12 +122,17 @@ fn owned_by(owner: &str) -> Mode {
     Mode::Owned(Owner::new(owner).expect("an owner"))
 }
 
-/// Renews a lease that node 0 lacks, and returns how many heals that sends. Node 2 does not answer
-/// the inspection, so node 0's holder, if any, is as likely as node 1's.
+/// Makes node 2 miss the inspections of a heal, so that node 0's holder is as likely as node 1's.
+fn miss_inspections(fixture: &Fixture) {
+    for _ in 0..2 {
+        fixture.nodes[2].inject(Operation::Inspect, DOWN);
+    }
+}
+
+/// Renews a lease that node 0 lacks, and returns how many heals that sends.
 async fn heals_after_renewal(fixture: &Fixture, token: Token, mode: Option<Mode>) -> u64 {
     let mut renewal = RenewRequest::new(name(), token, request(token).ttl);
     renewal.mode = mode;
-    fixture.nodes[2].inject(Operation::Inspect, DOWN);
 
     let renewed = fixture.store.renew(&[renewal], fixture.by()).await.expect("a reply").answer;
     assert!(renewed[0].remaining().is_some(), "{renewed:?}");
@@ -156,6 +161,7 @@ async fn lease_is_not_healed_as_a_hold_of_another_owner() {
         let fixture = Fixture::new(3);
         occupy_as(&fixture, &[0], &owned_by("b")).await;
         let token = occupy_as(&fixture, &[1, 2], &mode).await;
+        miss_inspections(&fixture);
 
         let heals = heals_after_renewal(&fixture, token, is_known.then_some(mode.clone())).await;
 
@@ -167,6 +173,7 @@ async fn lease_is_not_healed_as_a_hold_of_another_owner() {
 async fn hold_is_healed_if_the_inspection_shows_its_token() {
     let fixture = Fixture::new(3);
     let token = occupy_as(&fixture, &[1, 2], &owned_by("a")).await;
+    miss_inspections(&fixture);
 
     let heals = heals_after_renewal(&fixture, token, None).await;
 
@@ -175,13 +182,16 @@ async fn hold_is_healed_if_the_inspection_shows_its_token() {
 
 #[tokio::test]
 async fn hold_is_healed_if_the_inspection_shows_only_its_owner() {
-    let fixture = Fixture::new(3);
-    let mode = owned_by("a");
-    // The inspection describes the node with fewer holds, which is the one that lacks this hold.
-    occupy_as(&fixture, &[0, 1, 2], &mode).await;
-    let token = occupy_as(&fixture, &[1, 2], &mode).await;
+    for is_known in [true, false] {
+        let fixture = Fixture::new(3);
+        let mode = owned_by("a");
+        // The inspection describes the node with fewer holds, which is the one that lacks this hold.
+        occupy_as(&fixture, &[0, 1, 2], &mode).await;
+        let token = occupy_as(&fixture, &[1, 2], &mode).await;
+        miss_inspections(&fixture);
 
-    let heals = heals_after_renewal(&fixture, token, Some(mode)).await;
+        let heals = heals_after_renewal(&fixture, token, is_known.then_some(mode)).await;
 
-    assert_eq!(heals, 1);
+        assert_eq!(heals, 1, "known: {is_known}");
+    }
 }
