@@ -92,7 +92,9 @@ impl DialectOps for CountDown {
         _: &'a ReleaseRequest,
         _: Moment,
     ) -> Call<'a, Released> {
-        let released = executor.connections.check_open().map(|()| Reply::new(Released::Expired));
+        // Nothing is sent, so no copy can arrive later.
+        let reply = Reply::new(Released::Expired).once(true);
+        let released = executor.connections.check_open().map(|()| reply);
         Box::pin(std::future::ready(released))
     }
 
