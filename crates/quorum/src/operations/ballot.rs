@@ -70,8 +70,8 @@ async fn vote(quorum: &Arc<Quorum>, request: &AcquireRequest, by: Moment) -> Sto
     asked.proposed = proposal.token;
     asked.binding = Binding::Unbound;
     asked.reserve = 0;
-    // Renewals count every copy, even those of another process with a ticket, so only a lost ballot
-    // may release one.
+    // Renewals count every copy, even those of another process with a ticket, so only a ballot that
+    // grants nothing may release one.
     asked.keep_unacknowledged = true;
     // A fair queue entry would be handed the lock on individual nodes.
     if !request.barging {
@@ -399,6 +399,7 @@ impl Late<Acquired> for Ballot {
                     self.sweeping.sweep(node, After::Anything);
                 }
             }
+            // The node has executed this request, so one more release is enough.
             Err(error) if error.is_grant_kept() => self.sweeping.sweep(node, After::Anything),
             Err(error) if error.outcome() == Outcome::Unknown => {
                 self.sweeping.sweep(node, After::Stray(self.deadlines[node]));
@@ -458,7 +459,6 @@ fn suspicion(result: &Option<NodeResult<Acquired>>, entries: QueueEntries) -> Op
             Acquired::Queued(_) if entries == QueueEntries::Removed => Some(Suspicion::Queued),
             _ => None,
         },
-        Some(Err(error)) if error.is_grant_kept() => Some(Suspicion::Granted),
         Some(Err(error)) if error.outcome() == Outcome::Unknown => Some(Suspicion::Unknown),
         Some(Err(_)) => None,
     }

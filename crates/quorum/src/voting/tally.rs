@@ -147,8 +147,12 @@ fn details<A>(
             None => format!("{}: not waited for", node.at),
             Some(Ok(reply)) => format!("{}: {}", node.at, describe(&reply.answer)),
             Some(Err(error)) => {
+                let mut text = error.message().to_owned();
+                if error.is_grant_kept() {
+                    text.push_str("; the lock is being released");
+                }
+
                 // Some messages begin with the address anyway.
-                let text = error.message().to_owned();
                 let address = node.at.split(' ').next().unwrap_or_default();
                 if text.contains(address) { text } else { format!("{}: {text}", node.at) }
             }
