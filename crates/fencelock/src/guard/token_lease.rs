@@ -117,6 +117,9 @@ impl TokenLease {
 
     /// Releases the lease. Returns [`Released::Unknown`] if the store does not confirm it.
     ///
+    /// Do not rely on the lease afterwards, even if a renewal succeeds, because an unconfirmed
+    /// release may still arrive.
+    ///
     /// # Errors
     ///
     /// Returns `Closed` if the client is closed, or `Denied` if a permission is missing. The lease
