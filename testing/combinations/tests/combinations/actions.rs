@@ -10,11 +10,14 @@ use crate::{
     choice::{Action, Ending},
     handle::Handle,
     hold::Hold,
-    ledger::{Access, Check, Evidence as _, KeptUntil},
+    ledger::{Access, Check, Evidence as _, KeptUntil, OwnerTokens},
     limits::Limits,
     run::{ROUND_TRIPS, Time},
     scenario::{PERMITS, PROGRESS_WITHIN},
 };
+
+/// Most actions end within this many polls.
+const ACTION_POLLS: u32 = 3;
 
 impl Hold<'_> {
     pub(crate) async fn follow_recipe(mut self) -> Result<(), Error> {
@@ -31,12 +34,27 @@ impl Hold<'_> {
             if self.handle().is_valid() {
                 call.record(action);
             }
-            self.act(action).await?;
+            self.attempt(action).await?;
             self.check(Instant::now()).await;
         }
 
         call.run.pause().await;
         self.end(call.recipe.ending).await
+    }
+
+    /// Performs an action. Under faults, a holder that still has its guard carries on after a
+    /// failure or cancellation, which must leave that guard safe to use.
+    async fn attempt(&mut self, action: Action) -> Result<(), Error> {
+        let call = self.call;
+        if call.run.time != Time::Faulty || action.consumes_guard() {
+            return self.act(action).await;
+        }
+
+        if let Some(Err(error)) = call.run.maybe_cancel(ACTION_POLLS, self.act(action)).await {
+            call.check_error(&error);
+        }
+        call.run.pause().await;
+        Ok(())
     }
 
     async fn act(&mut self, action: Action) -> Result<(), Error> {
@@ -104,6 +122,10 @@ impl Hold<'_> {
     async fn retake(&mut self) -> Result<(), Error> {
         let (guard, kept) = self.take_to_detach();
         guard.leak_to(&self.call.caller.client).await?;
+
+        // A take-over that fails may end the lease, as `SAFETY.md` says.
+        let can_fail = self.call.run.time == Time::Faulty;
+        let kept = (!can_fail).then_some(kept);
         let retaken = self.call.build().lock().await;
 
         drop(kept);
@@ -128,7 +150,8 @@ impl Hold<'_> {
         let mut inner = Hold::begin(self.call, guard, Limits::of(self.call));
 
         let has_same_token = inner.grants[0].fencing_token == self.grants[0].fencing_token;
-        if self.handle().is_valid() && !has_same_token {
+        let is_shared = self.call.run.ledger.borrow().owner_tokens() == OwnerTokens::Shared;
+        if is_shared && self.handle().is_valid() && !has_same_token {
             self.call.violate(Check::Tokens, "re-entry changed the fencing token");
         }
 

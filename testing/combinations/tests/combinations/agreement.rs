@@ -22,6 +22,10 @@ use crate::{
 /// that, because it ends with the first majority to reply, which need not be the holder's.
 pub(crate) async fn check_held(hold: &Hold<'_>) {
     let run = hold.call.run;
+    if let Some(link) = &run.faulty_link {
+        return link.audit(run);
+    }
+
     let nodes = if run.nodes.is_empty() { slice::from_ref(&run.observer) } else { &run.nodes };
 
     for grant in &hold.grants {
@@ -91,9 +95,13 @@ fn may_include(holder: &HolderView, hold: &Hold<'_>) -> bool {
 
 /// Checks that every name becomes free, once no call is running.
 pub(crate) async fn check_freed(run: &Run) {
+    if let Some(link) = &run.faulty_link {
+        link.settle().await;
+    }
+
     // Both are shorter than the default TTL, so its expiry cannot hide a missing release.
     let patience = match run.time {
-        Time::Paused => ROUND_TRIPS * 2,
+        Time::Paused | Time::Faulty => ROUND_TRIPS * 2,
         Time::Real => ms(20_000),
     };
     sleep_until(run.held_until()).await;

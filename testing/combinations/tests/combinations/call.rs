@@ -26,6 +26,8 @@ use crate::{
 
 /// No default time limit, such as that of a claim or a release, ends a call sooner than this.
 const SLOW_CALL: Duration = Duration::from_secs(1);
+/// Most calls end within this many polls, including their work.
+const CALL_POLLS: u32 = 14;
 
 /// What the tasks that follow one recipe on one client share.
 #[derive(Clone)]
@@ -122,6 +124,7 @@ impl<'a> Call<'a> {
     async fn attempt(&self) {
         let lock = self.build();
         let work = |handle| self.work(handle).boxed_local();
+        let call = Box::pin(lock.acquire(self.recipe.method, &work));
         let cancellation = async {
             self.granted.wait().await;
             self.run.pause().await;
@@ -130,8 +133,8 @@ impl<'a> Call<'a> {
 
         select! {
             biased;
-            result = Box::pin(lock.acquire(self.recipe.method, &work)) => {
-                if let Err(error) = result {
+            result = self.run.maybe_cancel(CALL_POLLS, call) => {
+                if let Some(Err(error)) = result {
                     self.check_error(&error);
                 }
             }
@@ -171,7 +174,7 @@ impl<'a> Call<'a> {
         self.run.violate(check, &format!("call {} ({:?}): {what}", self.id, self.recipe.primitive));
     }
 
-    fn check_error(&self, error: &Error) {
+    pub(crate) fn check_error(&self, error: &Error) {
         self.run.trace(format_args!("call {}: {error}", self.id));
 
         let recipe = self.recipe;
@@ -183,8 +186,11 @@ impl<'a> Call<'a> {
         let has_short_lease =
             self.ttl() <= SHORT_TTL || short_leases.into_iter().any(|it| recipe.has(it));
         let was_slow = self.started.elapsed() >= SLOW_CALL;
-        let may_be_late =
-            self.run.time == Time::Real && (has_wait_limit || has_short_lease || was_slow);
+        let may_be_late = match self.run.time {
+            Time::Paused => false,
+            Time::Real => has_wait_limit || has_short_lease || was_slow,
+            Time::Faulty => true,
+        };
 
         let is_expected = match error.kind() {
             ErrorKind::WaitExpired => has_wait_limit,

@@ -160,4 +160,9 @@ impl Action {
     pub(crate) fn is_slow(self) -> bool {
         matches!(self, Self::Outlast | Self::Stall)
     }
+
+    /// Returns `true` if the holder has no guard after the action fails or is cancelled.
+    pub(crate) fn consumes_guard(self) -> bool {
+        matches!(self, Self::Downgrade | Self::Adopt | Self::Retake)
+    }
 }

@@ -67,6 +67,14 @@ impl Handle {
         }
     }
 
+    /// Returns `true` if this is what scoped work sees of its lock.
+    pub(crate) fn is_view(&self) -> bool {
+        dispatch! { self, _it:
+            Mutex | Across | AllOf | Read | Write | Permit | Reentrant | Leader | Registry => false,
+            View | AcrossView | AllOfView | ReadView | PermitView => true,
+        }
+    }
+
     /// Returns the fencing token for `key`, or a shared holder's number.
     pub(crate) fn fencing_token(&self, key: &str) -> Option<u64> {
         dispatch! { self, it:

@@ -48,6 +48,9 @@ impl<'a> Hold<'a> {
     pub(crate) fn attach(&mut self, handle: Handle) {
         let handle = Rc::new(handle);
         self.call.run.ledger.borrow_mut().track(&self.grants, &handle);
+        if let Some(link) = &self.call.run.faulty_link {
+            link.watch(self.call.run, &self.grants, &handle);
+        }
         self.handle = Some(handle);
     }
 
@@ -79,9 +82,17 @@ impl<'a> Hold<'a> {
                 call.violate(Check::Limits, &format!("valid for {excess:?} too long"));
             }
             agreement::check_held(self).await;
+        } else if self.must_have_been_stopped() {
+            call.violate(Check::Stopped, "the work continued after a loss");
         } else if call.run.time == Time::Paused && !self.limits.may_have_ended(call) {
             call.violate(Check::Limits, &format!("lost without a cause: {:?}", self.handle()));
         }
+    }
+
+    /// Returns `true` if this holder cannot be running while it is invalid.
+    fn must_have_been_stopped(&self) -> bool {
+        // In real time, a lease can expire in the middle of a poll.
+        self.handle().is_view() && self.call.run.time != Time::Real
     }
 
     /// Takes the guard in order to release it.

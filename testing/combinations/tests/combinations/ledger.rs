@@ -24,6 +24,8 @@ pub(crate) enum Check {
     Kept,
     /// `max_hold`, `progress_within` and manual renewal end a lease, and nothing else does.
     Limits,
+    /// Scoped work does not continue after its lock is lost.
+    Stopped,
     /// Every name becomes free once its callers have left.
     Freed,
     /// A latch or barrier opens only when all have arrived, and a round has one leader.
@@ -85,9 +87,28 @@ pub(crate) struct Ledger {
     current: Vec<(Grant, Weak<dyn Evidence>)>,
     history: Vec<Grant>,
     retained: Vec<Rc<dyn Evidence>>,
+    owner_tokens: OwnerTokens,
+}
+
+/// How the fencing tokens of one owner's re-entrant holds relate to each other.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum OwnerTokens {
+    /// Holds that overlap share a token, and a later hold has no lower one.
+    #[default]
+    Shared,
+    /// The slow nodes of a quorum can give them different tokens, as `docs/operating/quorum.md` says.
+    Unrelated,
 }
 
 impl Ledger {
+    pub(crate) fn new(owner_tokens: OwnerTokens) -> Self {
+        Self { owner_tokens, ..Self::default() }
+    }
+
+    pub(crate) fn owner_tokens(&self) -> OwnerTokens {
+        self.owner_tokens
+    }
+
     /// Counts the `grants` for as long as the `evidence` exists and is valid.
     pub(crate) fn track(&mut self, grants: &[Grant], evidence: &Rc<impl Evidence + 'static>) {
         for &grant in grants {
@@ -149,7 +170,9 @@ impl Ledger {
         let is_in_order = |earlier: &Grant| match earlier.fencing_token {
             None => true,
             Some(before) if earlier.access.conflicts_with(new.access) => token > before,
-            Some(before) if matches!(new.access, Access::Owner(_)) => token >= before,
+            Some(before) if matches!(new.access, Access::Owner(_)) => {
+                token >= before || self.owner_tokens == OwnerTokens::Unrelated
+            }
             // Shared holders can learn of their grants in any order.
             Some(before) => token != before,
         };

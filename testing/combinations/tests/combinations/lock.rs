@@ -66,6 +66,10 @@ pub(crate) fn draw_targets(run: &Run, recipe: &Recipe) -> Vec<(Name, Access)> {
     }
 }
 
+pub(crate) fn owner_name(owner: u8) -> String {
+    format!("owner-{owner}")
+}
+
 /// Applies the options that `Mutex` and `Reentrant` both have.
 macro_rules! with_options {
     ($call:ident, $lock:expr, $names:expr) => {{
@@ -148,7 +152,7 @@ impl Call<'_> {
 
     fn reentrant(&self, name: Name, owner: u8) -> Reentrant {
         let key = self.run.scenario.key(name);
-        with_options!(self, self.caller.client.reentrant(key, format!("owner-{owner}")), &[name])
+        with_options!(self, self.caller.client.reentrant(key, owner_name(owner)), &[name])
     }
 
     fn composite(&self) -> Composite {

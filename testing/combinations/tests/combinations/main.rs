@@ -1,8 +1,9 @@
-//! Combines primitives, options and the actions of holders through the public API, without faults.
+//! Combines primitives, options and the actions of holders through the public API.
 //!
 //! A *recipe* is a set of [choices](choice) that describes one call from its start to its end. Each
 //! seed builds a recipe around an allowed pair or triple of choices. The tasks of several clients
 //! follow it, beside others with different recipes. [`ledger::Check`] lists what must then be true.
+//! Only the tests in [`faulty_link`] inject faults.
 //!
 //! To add an option, give it a variant in `choice.rs`. The compiler then asks where it is allowed
 //! and what it does.
@@ -22,6 +23,7 @@ mod agreement;
 mod allowed;
 mod call;
 mod choice;
+mod faulty_link;
 mod handle;
 mod hold;
 mod ledger;

@@ -106,8 +106,14 @@ fn check(node_urls: &[String], client: impl Fn() -> Client + Sync) {
         let clients = (0..CLIENTS).map(|_| client()).collect();
         let nodes =
             node_urls.iter().map(|url| builder(url).build().expect("a valid URL")).collect();
-        let setup =
-            Setup { clients, observer: client(), nodes, time: Time::Real, max_ttl: MAX_TTL };
+        let setup = Setup {
+            clients,
+            observer: client(),
+            nodes,
+            time: Time::Real,
+            max_ttl: MAX_TTL,
+            faulty_link: None,
+        };
         block_on(run::run(scenario, setup))
     });
 }

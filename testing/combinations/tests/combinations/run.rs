@@ -4,6 +4,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
     fmt,
+    future::pending,
     rc::Rc,
     sync::LazyLock,
     time::Duration,
@@ -16,6 +17,7 @@ use rand::{
     seq::{IndexedRandom as _, SliceRandom as _},
 };
 use tokio::{
+    select,
     task::{JoinSet, LocalSet},
     time::{Instant, sleep, timeout},
 };
@@ -24,7 +26,8 @@ use crate::{
     agreement,
     call::{Call, Caller, Company},
     choice::Choice,
-    ledger::{Check, Ledger},
+    faulty_link::FaultyLink,
+    ledger::{Check, Ledger, OwnerTokens},
     rendezvous,
     scenario::{Name, Scenario, ms},
 };
@@ -45,6 +48,8 @@ pub(crate) enum Time {
     Paused,
     /// Any step can be late, so only the checks that survive a delay apply.
     Real,
+    /// The clock is paused, but any message can be late or lost, and so any call can fail.
+    Faulty,
 }
 
 /// The store of a run.
@@ -56,6 +61,7 @@ pub(crate) struct Setup {
     pub(crate) nodes: Vec<Client>,
     pub(crate) time: Time,
     pub(crate) max_ttl: Duration,
+    pub(crate) faulty_link: Option<FaultyLink>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -74,6 +80,7 @@ pub(crate) struct Run {
     pub(crate) nodes: Vec<Client>,
     pub(crate) time: Time,
     pub(crate) max_ttl: Duration,
+    pub(crate) faulty_link: Option<FaultyLink>,
     pub(crate) ledger: RefCell<Ledger>,
     start: Instant,
     held_until: Cell<Instant>,
@@ -83,10 +90,9 @@ pub(crate) struct Run {
 }
 
 pub(crate) async fn run(scenario: &Scenario, setup: Setup) -> Report {
-    let Setup { clients, observer, nodes, time, max_ttl } = setup;
-    for client in clients.iter().chain([&observer]).chain(&nodes) {
-        client.connect_now().await.expect("a healthy store");
-    }
+    let Setup { clients, observer, nodes, time, max_ttl, faulty_link } = setup;
+    let has_slow_nodes = time == Time::Faulty && !nodes.is_empty();
+    let owner_tokens = if has_slow_nodes { OwnerTokens::Unrelated } else { OwnerTokens::Shared };
 
     let run = Rc::new(Run {
         scenario: scenario.clone(),
@@ -95,24 +101,48 @@ pub(crate) async fn run(scenario: &Scenario, setup: Setup) -> Report {
         nodes,
         time,
         max_ttl,
-        ledger: RefCell::default(),
+        faulty_link,
+        ledger: RefCell::new(Ledger::new(owner_tokens)),
         start: Instant::now(),
         held_until: Cell::new(Instant::now()),
         calls: Cell::new(0),
         random: RefCell::new(StdRng::seed_from_u64(!scenario.seed)),
         report: RefCell::default(),
     });
-    if LocalSet::new().run_until(timeout(TIME_LIMIT, run.conduct())).await.is_err() {
-        run.violate(Check::Outcome, "the calls did not finish");
-    }
 
-    for client in run.clients.iter().chain([&run.observer]).chain(&run.nodes) {
-        client.clone().close().await;
+    select! {
+        biased;
+        () = run.deliver_messages() => {}
+        () = run.connect_and_conduct() => {}
     }
     Report { duration: run.start.elapsed(), ..run.report.take() }
 }
 
 impl Run {
+    /// Drives the faulty link, if there is one. This never returns.
+    async fn deliver_messages(&self) {
+        match &self.faulty_link {
+            Some(link) => link.deliver_messages(self).await,
+            None => pending().await,
+        }
+    }
+
+    async fn connect_and_conduct(self: &Rc<Self>) {
+        let clients = || self.clients.iter().chain([&self.observer]).chain(&self.nodes);
+        for client in clients() {
+            client.connect_now().await.expect("a healthy store");
+        }
+
+        let limit = self.faulty_link.as_ref().map_or(TIME_LIMIT, FaultyLink::time_limit);
+        if LocalSet::new().run_until(timeout(limit, self.conduct())).await.is_err() {
+            self.violate(Check::Outcome, "the calls did not finish");
+        }
+
+        for client in clients() {
+            client.clone().close().await;
+        }
+    }
+
     async fn conduct(self: &Rc<Self>) {
         if self.scenario.tokens_start_ahead {
             self.put_tokens_ahead().await;
@@ -134,7 +164,11 @@ impl Run {
                 tasks.spawn_local(Rc::clone(self).contend(caller.clone()));
             }
         }
-        tasks.spawn_local(rendezvous::meet(Rc::clone(self)));
+        if let Some(link) = &self.faulty_link {
+            link.start_faults();
+        } else {
+            tasks.spawn_local(rendezvous::meet(Rc::clone(self)));
+        }
         tasks.join_all().await;
         agreement::check_freed(self).await;
 
@@ -145,10 +179,11 @@ impl Run {
 
     async fn contend(self: Rc<Self>, caller: Caller) {
         let start = Instant::now();
+        let last_call = self.faulty_link.as_ref().map_or(LAST_CALL, FaultyLink::last_call);
         for _ in 0..self.scenario.calls_per_task {
             self.pause().await;
             Call::new(&self, &caller).perform(Company::Contended).await;
-            if start.elapsed() > LAST_CALL {
+            if start.elapsed() > last_call {
                 break;
             }
         }
@@ -191,9 +226,22 @@ impl Run {
 
     /// Sleeps briefly or not at all. A contended lease is passed on only in its first 20 ms.
     pub(crate) async fn pause(&self) {
+        if let Some(link) = &self.faulty_link {
+            link.sometimes_linger().await;
+        }
+
         let millis = self.pick(&[0, 1, 2, 4]);
         if millis > 0 {
             sleep(ms(millis)).await;
+        }
+    }
+
+    /// Runs `call`. A faulty link may cancel it at one of its first `polls`, which gives `None`.
+    pub(crate) async fn maybe_cancel<F: Future>(&self, polls: u32, call: F) -> Option<F::Output> {
+        let call = Box::pin(call);
+        match &self.faulty_link {
+            Some(link) => link.maybe_cancel(polls, call).await,
+            None => Some(call.await),
         }
     }
 

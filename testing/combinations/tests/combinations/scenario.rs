@@ -33,6 +33,8 @@ pub(crate) struct Scenarios {
     pairs: Vec<Pair>,
     /// What the main recipes of consecutive seeds must include, in turn.
     subjects: Vec<(Vec<Choice>, Style)>,
+    /// The TTLs that consecutive seeds take in turn, unless a recipe needs a short one.
+    ttls: &'static [Duration],
 }
 
 impl Scenarios {
@@ -54,7 +56,18 @@ impl Scenarios {
 
         // The shuffle makes a few consecutive seeds differ widely.
         subjects.shuffle(&mut StdRng::seed_from_u64(0));
-        Self { can, pairs, subjects }
+        Self { can, pairs, subjects, ttls: &[Mutex::DEFAULT_TTL] }
+    }
+
+    pub(crate) fn with_ttls(self, ttls: &'static [Duration]) -> Self {
+        Self { ttls, ..self }
+    }
+
+    /// Keeps only the subjects that include `choice`.
+    pub(crate) fn about(mut self, choice: impl Into<Choice>) -> Self {
+        let choice = choice.into();
+        self.subjects.retain(|(subject, _)| subject.contains(&choice));
+        self
     }
 
     pub(crate) fn pairs(&self) -> &[Pair] {
@@ -68,8 +81,8 @@ impl Scenarios {
 
     pub(crate) fn get(&self, seed: u64) -> Scenario {
         let random = &mut StdRng::seed_from_u64(seed);
-        let index = usize::try_from(seed).expect("a small seed") % self.cycle();
-        let (subject, style) = &self.subjects[index];
+        let index = usize::try_from(seed).expect("a small seed");
+        let (subject, style) = &self.subjects[index % self.cycle()];
 
         let main = Recipe::draw(subject, *style, &self.can, random);
         let sibling = Recipe::draw(&[main.primitive.into()], *style, &self.can, random);
@@ -82,7 +95,7 @@ impl Scenarios {
         // A client starts to pass leases only after it has seen contention for a while.
         let calls_per_task = if *style == Style::Plain { 14 } else { 3 };
         let is_short = recipes.iter().any(|recipe| recipe.needs_short_ttl(&self.can));
-        let ttl = if is_short { SHORT_TTL } else { Mutex::DEFAULT_TTL };
+        let ttl = if is_short { SHORT_TTL } else { self.ttls[index % self.ttls.len()] };
         let tokens_start_ahead = self.can.writes_fences && random.random_bool(0.75);
         Scenario { seed, calls_per_task, ttl, tokens_start_ahead, recipes }
     }

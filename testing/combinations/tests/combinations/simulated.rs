@@ -1,6 +1,7 @@
 //! The tests on memory stores with a paused clock.
 
 mod remote;
+mod server;
 
 use std::{sync::Arc, thread, time::Duration};
 
@@ -11,8 +12,10 @@ use fencelock::{
 use fencelock_quorum::QuorumStore;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
-use self::remote::Server;
+use self::remote::Remote;
+pub(crate) use self::server::Server;
 use crate::{
+    faulty_link::{FaultyLink, Network},
     ledger::Check,
     run::{self, Report, Setup, Time},
     scenario::{CLIENTS, SHORT_TTL, Scenario, Scenarios, ms},
@@ -54,8 +57,8 @@ fn checks_notice_a_client_on_another_store() {
     for seed in 0..10 {
         let scenario = scenarios.get(seed);
         let report = paused(async {
-            let mut setup = Topology::Cluster.set_up(seed, scenario.ttl);
-            let elsewhere = Server::new(&setup.observer.clock()).connect(1, ms(1));
+            let mut setup = Topology::Cluster.set_up(seed, scenario.ttl, None);
+            let elsewhere = Remote::new(&Server::new(&setup.observer.clock()), 1, ms(1));
             setup.clients[0] = Client::with_store(Arc::new(elsewhere));
             run::run(&scenario, setup).await
         });
@@ -67,39 +70,44 @@ fn checks_notice_a_client_on_another_store() {
     }
 }
 
-fn cores() -> usize {
+pub(crate) fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
 #[derive(Clone, Copy)]
-enum Topology {
+pub(crate) enum Topology {
     /// One store, which splits a set of names by their hash tags.
     Cluster,
     Quorum,
 }
 
 impl Topology {
-    fn scenarios(self) -> Scenarios {
-        Scenarios::new(paused(async { self.set_up(0, SHORT_TTL).observer.capabilities() }))
+    pub(crate) fn scenarios(self) -> Scenarios {
+        Scenarios::new(paused(async { self.set_up(0, SHORT_TTL, None).observer.capabilities() }))
     }
 
     fn run(self, scenario: &Scenario) -> Report {
-        paused(async { run::run(scenario, self.set_up(scenario.seed, scenario.ttl)).await })
+        paused(async { run::run(scenario, self.set_up(scenario.seed, scenario.ttl, None)).await })
     }
 
-    fn set_up(self, seed: u64, ttl: Duration) -> Setup {
+    /// With a `network`, the contending clients send their messages over it.
+    pub(crate) fn set_up(self, seed: u64, ttl: Duration, network: Option<Arc<Network>>) -> Setup {
         let clock = Clock::Tokio(rt::danger_simulate(seed));
         let servers = [(); 3].map(|()| Server::new(&clock));
-        let max_ttl = match self {
-            Self::Cluster => Duration::MAX,
-            Self::Quorum => ttl * 2,
+        let (used, max_ttl) = match self {
+            Self::Cluster => (&servers[..1], Duration::MAX),
+            Self::Quorum => (&servers[..], ttl * 2),
         };
 
         let mut random = StdRng::seed_from_u64(seed.rotate_left(32));
-        let mut client = |most_millis| {
+        let mut client = |most_millis, network: Option<&Arc<Network>>| {
             let mut connect = |index: usize| -> Arc<dyn Store> {
                 let latency = ms(random.random_range(0..=most_millis));
-                Arc::new(servers[index].connect(index, latency))
+                let remote = Remote::new(&servers[index], index, latency);
+                match network {
+                    Some(network) => Arc::new(remote.over(network)),
+                    None => Arc::new(remote),
+                }
             };
             match self {
                 Self::Cluster => Client::with_store(connect(0)),
@@ -110,18 +118,21 @@ impl Topology {
             }
         };
 
-        let clients = (0..CLIENTS).map(|_| client(2)).collect();
+        let clients = (0..CLIENTS).map(|_| client(2, network.as_ref())).collect();
         let node =
-            |index: usize| Client::with_store(Arc::new(servers[index].connect(index, ms(0))));
+            |index: usize| Client::with_store(Arc::new(Remote::new(&servers[index], index, ms(0))));
         let nodes = match self {
             Self::Cluster => Vec::new(),
             Self::Quorum => (0..servers.len()).map(node).collect(),
         };
-        Setup { clients, observer: client(0), nodes, time: Time::Paused, max_ttl }
+
+        let time = if network.is_some() { Time::Faulty } else { Time::Paused };
+        let faulty_link = network.map(|network| FaultyLink::new(network, used));
+        Setup { clients, observer: client(0, None), nodes, time, max_ttl, faulty_link }
     }
 }
 
-fn paused<T>(future: impl Future<Output = T>) -> T {
+pub(crate) fn paused<T>(future: impl Future<Output = T>) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
     runtime.block_on(Box::pin(future))

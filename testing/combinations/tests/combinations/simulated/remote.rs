@@ -8,30 +8,15 @@ use fencelock::{
         BoxFuture, Capabilities, Clock, Store, StoreError, StoreResult, Subscription, WakeupSink,
     },
     sync::{Moment, Names},
-    testing::{ManualClock, MemoryStore},
+    testing::MemoryStore,
 };
+use futures_util::FutureExt as _;
 
-use crate::run::IS_TRACED;
-
-#[derive(Clone, Debug)]
-pub(super) struct Server {
-    memory: MemoryStore,
-    /// Follows `clock`. By default, the store would take its fencing tokens from the real time.
-    store_clock: ManualClock,
-    clock: Clock,
-}
-
-impl Server {
-    pub(super) fn new(clock: &Clock) -> Self {
-        let store_clock = ManualClock::new();
-        Self { memory: MemoryStore::manual(store_clock.clone()), store_clock, clock: clock.clone() }
-    }
-
-    pub(super) fn connect(&self, index: usize, latency: Duration) -> Remote {
-        let server = Self { memory: self.memory.new_client(), ..self.clone() };
-        Remote { server, index, latency }
-    }
-}
+use super::Server;
+use crate::{
+    faulty_link::{Link, Network, Request},
+    run::IS_TRACED,
+};
 
 /// One client's connection to a server.
 #[derive(Debug)]
@@ -39,44 +24,77 @@ pub(super) struct Remote {
     server: Server,
     index: usize,
     latency: Duration,
+    /// Carries the messages, if they are subject to faults.
+    link: Option<Link>,
 }
 
-impl Remote {
-    /// Executes a request at once, which keeps requests in order, and delays its reply.
-    async fn call<A: fmt::Debug>(
-        &self,
-        request: impl fmt::Debug,
-        execute: BoxFuture<'_, StoreResult<A>>,
-    ) -> StoreResult<A> {
-        let Server { store_clock, clock, .. } = &self.server;
-        store_clock.advance(clock.now().saturating_since(store_clock.now()));
+type Execute<R, A> = for<'a> fn(&'a MemoryStore, &'a R, Moment) -> BoxFuture<'a, StoreResult<A>>;
 
-        let result = execute.await;
-        if *IS_TRACED {
-            println!("  {self} {request:?} -> {:?}", result.as_ref().map(|reply| &reply.answer));
+impl Remote {
+    pub(super) fn new(server: &Server, index: usize, latency: Duration) -> Self {
+        Self { server: server.new_client(), index, latency, link: None }
+    }
+
+    /// Sends this connection's messages over a faulty `network`.
+    pub(super) fn over(self, network: &Arc<Network>) -> Self {
+        let link = Link::new(network, self.server.clock(), self.latency);
+        Self { link: Some(link), ..self }
+    }
+
+    /// Sends a request over the link. Without one, it executes the request at once, which keeps
+    /// requests in order, and delays the reply.
+    async fn call<A: Send + 'static>(&self, request: Request<A>, by: Moment) -> StoreResult<A> {
+        if let Some(link) = &self.link {
+            return link.call(request, by).await;
         }
 
+        let result = (request.execute)(by);
         if !self.latency.is_zero() {
             tokio::time::sleep(self.latency).await;
         }
         result
     }
+
+    /// Returns a request that the server can execute even after its call has ended.
+    fn request<R, A>(&self, method: &'static str, fields: R, execute: Execute<R, A>) -> Request<A>
+    where
+        R: fmt::Debug + Send + Sync + 'static,
+        A: fmt::Debug + 'static,
+    {
+        let server = self.server.clone();
+        let index = self.index;
+        let execute = move |by| {
+            let result = execute(server.memory(), &fields, by).now_or_never();
+            let result = result.expect("a memory store never waits");
+            if *IS_TRACED {
+                let answer = result.as_ref().map(|reply| &reply.answer);
+                println!("  server{index}: {method} {fields:?} -> {answer:?}");
+            }
+            result
+        };
+        Request { method, execute: Arc::new(execute) }
+    }
 }
 
 macro_rules! forward {
-    ($this:ident.$method:ident($by:ident)) => {
-        Box::pin($this.call(stringify!($method), $this.server.memory.$method($by)))
-    };
-    ($this:ident.$method:ident($request:ident, $by:ident)) => {
-        Box::pin($this.call($request, $this.server.memory.$method($request, $by)))
-    };
+    ($this:ident.$method:ident($by:ident)) => {{
+        let request = $this.request(stringify!($method), (), |memory, (), by| memory.$method(by));
+        Box::pin($this.call(request, $by))
+    }};
+    ($this:ident.$method:ident($fields:ident, $by:ident)) => {{
+        let request =
+            $this.request(stringify!($method), $fields.to_owned(), |memory, fields, by| {
+                memory.$method(fields, by)
+            });
+        Box::pin($this.call(request, $by))
+    }};
 }
 
 impl Store for Remote {
     fencelock_store::forward_requests!(forward);
 
     fn capabilities(&self) -> Capabilities {
-        self.server.memory.capabilities()
+        self.server.memory().capabilities()
     }
 
     fn parts(&self, names: &Names) -> Vec<Names> {
@@ -86,7 +104,7 @@ impl Store for Remote {
     }
 
     fn clock(&self) -> Clock {
-        self.server.clock.clone()
+        self.server.clock().clone()
     }
 
     fn listen(
@@ -94,11 +112,20 @@ impl Store for Remote {
         sink: Arc<dyn WakeupSink>,
         by: Moment,
     ) -> BoxFuture<'_, Result<Subscription, StoreError>> {
-        self.server.memory.listen(sink, by)
+        let Some(link) = &self.link else { return self.server.memory().listen(sink, by) };
+
+        Box::pin(async move {
+            // Subscribing takes a round trip, which can fail like any other.
+            let _ = self.connect(by).await?;
+
+            let relay = link.relay_to(sink);
+            let subscription = self.server.memory().listen(relay.clone(), by).await?;
+            Ok(relay.until_dropped(subscription))
+        })
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        self.server.memory.close()
+        self.server.memory().close()
     }
 }
 
