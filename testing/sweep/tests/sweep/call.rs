@@ -28,13 +28,16 @@ const JOB: &str = r#"echo "in $FENCELOCK_FENCING_TOKEN"; read -r _ || true"#;
 #[derive(Debug)]
 pub(crate) struct Hang(pub(crate) String);
 
+/// Returns the path of a file that Cargo builds beside the tests.
+pub(crate) fn built(file: &str) -> PathBuf {
+    let test = env::current_exe().expect("the test has a path");
+    test.parent().expect("the test is in a folder").with_file_name(file)
+}
+
 /// Returns the command line under test.
 fn binary() -> PathBuf {
-    let beside_tests = || {
-        let test = env::current_exe().expect("the test has a path");
-        test.parent().expect("the test is in a folder").with_file_name("fencelock")
-    };
-    let path = env::var_os("FENCELOCK_SWEEP_BINARY").map_or_else(beside_tests, PathBuf::from);
+    let chosen = env::var_os("FENCELOCK_SWEEP_BINARY");
+    let path = chosen.map_or_else(|| built("fencelock"), PathBuf::from);
 
     assert!(
         path.is_file(),
@@ -45,7 +48,7 @@ fn binary() -> PathBuf {
 }
 
 /// Returns a command that has none of the developer's settings, and dies with the thread that starts it.
-fn tied(program: &Path) -> Command {
+pub(crate) fn tied(program: &Path) -> Command {
     let mut command = Command::new("setpriv");
     command.arg("--pdeathsig=KILL").arg(program);
 
@@ -77,8 +80,13 @@ pub(crate) fn fencelock(address: &Address, verb: &str, names: &[String], flags: 
 /// Returns a `fencelock run` of one job.
 pub(crate) fn run(address: &Address, names: &[String], flags: &str, witness: &Witness) -> Command {
     let mut command = fencelock(address, "run", names, flags);
-    command.arg("--").args(witness.argv("job")).args(["sh", "-c", JOB]);
+    add_job(&mut command, witness);
     command
+}
+
+/// Ends a caller's arguments with `--` and the command of its job.
+pub(crate) fn add_job(caller: &mut Command, witness: &Witness) {
+    caller.arg("--").args(witness.argv("job")).args(["sh", "-c", JOB]);
 }
 
 #[derive(Debug)]
@@ -134,7 +142,11 @@ impl Call {
         let stdout = self.process.stdout();
         if let Some(token) = job_lines(&stdout).nth(self.jobs) {
             self.jobs += 1;
-            return Ok(Event::Job { fencing_token: token.parse().ok() });
+            let fencing_token = match token {
+                "" => None,
+                number => Some(number.parse().expect("a fencing token")),
+            };
+            return Ok(Event::Job { fencing_token });
         }
 
         let code = self.process.exited().and_then(|status| status.code());

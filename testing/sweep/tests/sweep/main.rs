@@ -3,6 +3,7 @@
 
 mod call;
 mod checks;
+mod python;
 mod report;
 mod scenario;
 mod selection;
@@ -18,6 +19,7 @@ use fencelock_testkit::{
 };
 
 use crate::{
+    scenario::{COMMAND_LINE, PYTHON},
     store::{Kind, Node, Store},
     sweep::sweep,
 };
@@ -36,7 +38,7 @@ fn one_holder_on_redis() {
         stores.push(store(&format!("{dialect}+replicas"), node.acknowledged()));
     }
 
-    sweep("on_redis", &stores);
+    sweep("on_redis", &stores, COMMAND_LINE);
 }
 
 #[test]
@@ -54,7 +56,7 @@ fn one_holder_on_sentinel() {
         Store::new("sentinel+replicas", Kind::Sentinel, [sentinel.acknowledged(), primary]),
     ];
 
-    sweep("on_sentinel", &stores);
+    sweep("on_sentinel", &stores, COMMAND_LINE);
 }
 
 #[test]
@@ -65,21 +67,13 @@ fn one_holder_on_a_cluster() {
     let owner = cluster.primary(cluster.slot(store::HASH_TAG.as_bytes()));
     let nodes = [1 - owner, owner].map(|index| Node::faulty(cluster.servers()[index].port()));
 
-    sweep("on_a_cluster", &[Store::new("cluster", Kind::Cluster, nodes)]);
+    sweep("on_a_cluster", &[Store::new("cluster", Kind::Cluster, nodes)], COMMAND_LINE);
 }
 
 #[test]
 fn one_holder_on_a_quorum() {
-    let replicated = Replicated::start_with(1, 0, false, |server| server.clock());
-    let others = [(); 2].map(|()| RedisServer::builder().clock().start());
+    let (replicated, others) = quorum_servers();
     let servers = [replicated.primary(), &others[0], &others[1]];
-
-    // The restart guard keeps a young server from voting.
-    for server in servers {
-        server.clock().advance(Duration::from_secs(600));
-    }
-    replicated.replicas()[0].clock().advance(Duration::from_secs(600));
-    replicated.settle();
 
     // Without the third node, the caller's majority depends on the faulty one.
     let closed = ReservedPort::random();
@@ -92,7 +86,7 @@ fn one_holder_on_a_quorum() {
         Store::new("degraded+replicas", Kind::Redis, degraded(first.acknowledged())),
     ];
 
-    sweep("on_a_quorum", &stores);
+    sweep("on_a_quorum", &stores, COMMAND_LINE);
 }
 
 #[test]
@@ -101,7 +95,7 @@ fn one_holder_on_postgres_needs_postgres() {
     let server = postgres();
     let node = Node::faulty(server.port());
 
-    sweep("on_postgres", &[Store::new("postgres", Kind::Postgres, [node])]);
+    sweep("on_postgres", &[Store::new("postgres", Kind::Postgres, [node])], COMMAND_LINE);
 }
 
 #[test]
@@ -111,7 +105,49 @@ fn one_holder_on_pgbouncer_needs_pgbouncer() {
     let pooler = PgBouncer::start_with(&server, &["default_pool_size = 200"]);
     let node = Node::faulty(pooler.port());
 
-    sweep("on_pgbouncer", &[Store::new("pgbouncer", Kind::Postgres, [node])]);
+    sweep("on_pgbouncer", &[Store::new("pgbouncer", Kind::Postgres, [node])], COMMAND_LINE);
+}
+
+/// Python has the same client as the command line, so it gets only one store of each kind.
+#[test]
+#[ignore = "needs Python 3.10"]
+fn one_holder_from_python_needs_python310() {
+    let service = Replicated::without_sentinels(1);
+    let node = Node::faulty(service.primary().port());
+    let (replicated, others) = quorum_servers();
+    let nodes = [replicated.primary(), &others[0], &others[1]].map(|it| Node::faulty(it.port()));
+
+    let stores = [
+        Store::new("native", Kind::Redis, [node]),
+        Store::new("native+replicas", Kind::Redis, [node.acknowledged()]),
+        Store::new("redislock", Kind::Redis, [node]).in_dialect("redislock"),
+        Store::new("quorum", Kind::Redis, nodes),
+    ];
+
+    sweep("from_python", &stores, PYTHON);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and Python 3.10"]
+fn one_holder_in_python_with_postgres_needs_pgpython() {
+    let server = postgres();
+    let node = Node::faulty(server.port());
+
+    sweep("with_postgres", &[Store::new("postgres", Kind::Postgres, [node])], PYTHON);
+}
+
+/// Starts the three nodes of a quorum, of which the first has a replica.
+fn quorum_servers() -> (Replicated, [RedisServer; 2]) {
+    let replicated = Replicated::start_with(1, 0, false, |server| server.clock());
+    let others = [(); 2].map(|()| RedisServer::builder().clock().start());
+
+    // The restart guard keeps a young server from voting.
+    for server in replicated.servers().iter().chain(&others) {
+        server.clock().advance(Duration::from_secs(600));
+    }
+    replicated.settle();
+
+    (replicated, others)
 }
 
 /// Starts a server with room for the silent connections, which stay open until their trials end.

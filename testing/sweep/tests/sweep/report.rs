@@ -4,16 +4,27 @@ use std::{collections::BTreeMap, env, time::Duration};
 
 use fencelock_testkit::proxy::Message;
 
-use crate::{checks::Ending, trial::Outcome};
+use crate::{checks::Ending, store::Store, trial::Outcome};
 
 /// The share of each store's trials that must reach their fault. The others wait for a message that
 /// depends on timing, such as a poll.
 const REACHED_PERCENT_MIN: usize = 70;
 
+/// A small sample may miss this many, as long as some trial reaches its fault.
+const MISSES_ALLOWED: usize = 3;
+
 #[derive(Debug, Default)]
 struct Count {
     trials: usize,
     reached: usize,
+}
+
+impl Count {
+    fn is_enough(&self) -> bool {
+        let has_share = self.reached * 100 >= self.trials * REACHED_PERCENT_MIN;
+        let has_few_misses = self.trials - self.reached <= MISSES_ALLOWED;
+        self.reached > 0 && (has_share || has_few_misses)
+    }
 }
 
 #[derive(Debug)]
@@ -54,11 +65,19 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// Makes a store without any trial count as one that reached too few faults.
+    pub(crate) fn require_trials_on(&mut self, stores: &[Store]) {
+        for store in stores {
+            self.counts.entry(store.name.clone()).or_default();
+        }
+    }
+
     pub(crate) fn conclude(mut self, took: Duration) {
         let mut lines = vec![format!("the trials {} took {} s", self.test, took.as_secs())];
-        for (store, Count { trials, reached }) in &self.counts {
+        for (store, count) in &self.counts {
+            let Count { trials, reached } = count;
             lines.push(format!("{store}: {reached} of {trials} trials reached their fault"));
-            if reached * 100 < trials * REACHED_PERCENT_MIN {
+            if !count.is_enough() {
                 self.failures.push(format!("{store}: too few trials reached their fault"));
             }
         }

@@ -19,6 +19,8 @@ const CONNECT: &str = "--connect-timeout=20s";
 const HOLD_INTO_FAULT: Duration = Duration::from_millis(500);
 
 const ONE_JOB: Promise = Promise { jobs: 1, if_busy: IfBusy::Waits };
+const TWO_JOBS: Promise = Promise { jobs: 2, if_busy: IfBusy::Waits };
+const TWO_TRIES: Promise = Promise { jobs: 2, if_busy: IfBusy::Exits(BUSY) };
 const NO_JOB: Promise = Promise { jobs: 0, if_busy: IfBusy::Waits };
 
 #[derive(Debug)]
@@ -28,7 +30,7 @@ pub(crate) struct Scenario {
     pub(crate) play: fn(&mut Trial<'_>) -> Result<(), Hang>,
 }
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
+pub(crate) const COMMAND_LINE: &[Scenario] = &[
     Scenario { name: "run", suits: |_| true, play: run },
     Scenario { name: "hand-off", suits: |_| true, play: hand_off },
     Scenario { name: "cron", suits: |_| true, play: cron },
@@ -38,6 +40,18 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "shared", suits: has_shared_locks, play: shared },
     Scenario { name: "limit", suits: has_shared_locks, play: limit },
     Scenario { name: "acquire", suits: |_| true, play: acquire },
+];
+
+/// These use one client for several calls, which no command does.
+pub(crate) const PYTHON: &[Scenario] = &[
+    Scenario { name: "py-twice", suits: |_| true, play: |trial| python(trial, "twice", TWO_JOBS) },
+    Scenario { name: "py-try", suits: |_| true, play: |trial| python(trial, "try", TWO_TRIES) },
+    Scenario {
+        name: "py-waiters",
+        suits: |_| true,
+        play: |trial| python(trial, "waiters", TWO_JOBS),
+    },
+    Scenario { name: "py-adopt", suits: |_| true, play: |trial| python(trial, "adopt", ONE_JOB) },
 ];
 
 fn has_chosen_tokens(store: &Store) -> bool {
@@ -143,5 +157,11 @@ fn acquire(trial: &mut Trial<'_>) -> Result<(), Hang> {
     trial.expect_held_until(None);
     let caller = trial.start("release", &token);
     trial.supervise(caller, NO_JOB)?;
+    Ok(())
+}
+
+fn python(trial: &mut Trial<'_>, scenario: &str, promise: Promise) -> Result<(), Hang> {
+    let caller = trial.start_python(scenario);
+    trial.supervise(caller, promise)?;
     Ok(())
 }

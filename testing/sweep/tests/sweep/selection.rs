@@ -3,7 +3,12 @@
 //! A trial's name is `STORE/SCENARIO/FAULT/MESSAGE`. A pattern has the same form, but a part may be
 //! `*`, and missing parts match everything. Commas separate patterns.
 
-use std::env;
+use std::{collections::BTreeSet, env};
+
+use crate::{
+    scenario::{COMMAND_LINE, PYTHON},
+    sweep::FAULTS,
+};
 
 /// About a minute of trials, with every store, scenario and fault.
 const SAMPLE: &[&str] = &[
@@ -28,6 +33,11 @@ const SAMPLE: &[&str] = &[
     "degraded+replicas/run/outage",
     "postgres/run/late",
     "pgbouncer/run/reset",
+    "native/py-try/refused",
+    "native+replicas/py-waiters/late",
+    "redislock/py-twice/reset",
+    "quorum/py-adopt/reset",
+    "postgres/py-try/reset",
 ];
 
 #[derive(Debug)]
@@ -37,6 +47,10 @@ impl Selection {
     pub(crate) fn from_env() -> Self {
         let patterns = env::var("FENCELOCK_SWEEP").unwrap_or_else(|_| SAMPLE.join(","));
         Self(patterns.split(',').map(str::to_owned).collect())
+    }
+
+    pub(crate) fn is_sample(&self) -> bool {
+        self.0 == SAMPLE
     }
 
     /// Returns whether a trial whose name begins with these parts can be selected.
@@ -53,4 +67,17 @@ impl Selection {
 
 fn matches(pattern: &str, parts: &[&str]) -> bool {
     pattern.split('/').zip(parts).all(|(wanted, part)| wanted == "*" || wanted == *part)
+}
+
+#[test]
+fn sample_has_every_scenario_and_fault_and_no_others() {
+    let part = |index| -> BTreeSet<&str> {
+        SAMPLE.iter().filter_map(|pattern| pattern.split('/').nth(index)).collect()
+    };
+
+    let scenarios = COMMAND_LINE.iter().chain(PYTHON).map(|scenario| scenario.name).collect();
+    let faults = FAULTS.iter().map(|(name, _)| *name).collect();
+
+    assert_eq!(part(1), scenarios);
+    assert_eq!(part(2), faults);
 }

@@ -12,7 +12,7 @@ use fencelock_testkit::{
 
 use crate::{
     report::Report,
-    scenario::{SCENARIOS, Scenario},
+    scenario::Scenario,
     selection::Selection,
     slots::Slot,
     store::Store,
@@ -22,7 +22,7 @@ use crate::{
 /// Outlasts a request, the clean-up after it and a retry.
 const OUTAGE: Duration = REQUEST_TIMEOUT.saturating_mul(5);
 
-const FAULTS: [(&str, Fault); 5] = [
+pub(crate) const FAULTS: [(&str, Fault); 5] = [
     ("late", Fault::Late),
     ("outage", Fault::Outage(OUTAGE)),
     ("reset", Fault::Reset),
@@ -39,8 +39,8 @@ struct Plan<'a> {
     fault: Option<(Message, Fault)>,
 }
 
-/// Runs the selected trials on these stores. `test` is a filter that selects the calling test.
-pub(crate) fn sweep(test: &str, stores: &[Store]) {
+/// Runs the selected trials of these scenarios. `test` is a filter that selects the calling test.
+pub(crate) fn sweep(test: &str, stores: &[Store], scenarios: &[Scenario]) {
     raise_file_limit();
     let start = Instant::now();
     let selection = Selection::from_env();
@@ -48,7 +48,7 @@ pub(crate) fn sweep(test: &str, stores: &[Store]) {
 
     let mut recordings = Vec::new();
     for store in stores {
-        for scenario in SCENARIOS {
+        for scenario in scenarios {
             if (scenario.suits)(store) && selection.includes(&[&store.name, scenario.name]) {
                 let name = format!("{}/{}", store.name, scenario.name);
                 recordings.push(Plan { name, store, scenario, fault: None });
@@ -69,6 +69,9 @@ pub(crate) fn sweep(test: &str, stores: &[Store]) {
 
     for (plan, outcome) in trials.iter().zip(perform(&trials)) {
         report.add_trial(&plan.store.name, &plan.name, &outcome);
+    }
+    if selection.is_sample() {
+        report.require_trials_on(stores);
     }
     report.conclude(start.elapsed());
 }

@@ -20,6 +20,7 @@ use tempfile::TempDir;
 use crate::{
     call::{self, Call, Event, Exit, Hang},
     checks::{self, BUSY, Ending, Promise, Violation},
+    python,
     scenario::Scenario,
     slots::Slot,
     store::{Address, PATIENT, Store},
@@ -149,6 +150,11 @@ impl<'a> Trial<'a> {
     pub(crate) fn start_run(&self, flags: &str) -> Call {
         let flags = format!("--ttl={}s {flags}", TTL.as_secs());
         Call::start(call::run(&self.address, &self.names, &flags, &self.witness))
+    }
+
+    /// Starts a Python program that plays one of the scenarios of `caller.py`.
+    pub(crate) fn start_python(&self, scenario: &str) -> Call {
+        Call::start(python::caller(&self.address, scenario, &self.names[0], TTL, &self.witness))
     }
 
     /// Starts a rival, and returns it while its job is running.
