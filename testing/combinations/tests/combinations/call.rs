@@ -16,7 +16,7 @@ use crate::{
     choice::{Choice, Ending, FalseStart, Primitive, Setting},
     handle::Handle,
     hold::Hold,
-    ledger::{Access, Check, Evidence as _},
+    ledger::{Access, Check, Evidence as _, OwnerTokens},
     limits::Limits,
     lock::draw_targets,
     recipe::Recipe,
@@ -192,7 +192,13 @@ impl<'a> Call<'a> {
             Time::Faulty => true,
         };
 
+        // A floor from one hold can exceed the fencing token that its owner's next hold would share.
+        let tokens_can_differ = self.run.ledger.borrow().owner_tokens() == OwnerTokens::Unrelated;
+        let has_owner = self.targets.iter().any(|(_, access)| matches!(access, Access::Owner(_)));
+        let may_miss_floor = tokens_can_differ && has_owner && recipe.has(Setting::Floor);
+
         let is_expected = match error.kind() {
+            ErrorKind::FenceAhead => may_miss_floor,
             ErrorKind::WaitExpired => has_wait_limit,
             ErrorKind::Lost => may_be_late || Limits::of(self).may_have_ended(self),
             ErrorKind::TooLate
