@@ -116,6 +116,11 @@ fn perform(plans: &[Plan<'_>]) -> Vec<Outcome> {
             // A dropped handle frees the thread's stack when it ends. The scope still waits for it.
             scope.spawn(move || {
                 *outcome = Trial::new(plan.store, plan.fault.clone()).perform(plan.scenario, slot);
+
+                // The report comes at the end, which a run that exceeds its time limit never reaches.
+                if !outcome.violations.is_empty() {
+                    println!("{} has failed: {:?}", plan.name, outcome.violations);
+                }
             });
         }
     });
