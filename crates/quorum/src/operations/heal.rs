@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use fencelock_core::{
-    HealRequest, Healed, InspectRequest, Inspection, Mode, Moment, NotHeld, Owner, Proof,
-    ReleaseRequest, Released, RenewRequest,
+    FencingToken, HealRequest, Healed, InspectRequest, Inspection, Mode, Moment, NotHeld, Owner,
+    Proof, RaiseFenceRequest, ReleaseRequest, Released, RenewRequest,
 };
 use fencelock_store::{Outcome, Reply, StoreError, StoreResult, rt};
 
@@ -62,6 +62,10 @@ impl Healing {
             return;
         }
 
+        // Later holds of an owner inherit a hold's fencing token. A heal can arrive after another
+        // holder has come and gone, so it must not carry one: a raise refuses an outdated token.
+        let shared_token = request.fencing_token.take_if(|_| request.owner.is_some());
+
         let by = quorum.node_by(quorum.clock.now(), held_until);
         let healed = node.ask(node.store.heal(&request, by)).await;
         match &healed {
@@ -80,7 +84,25 @@ impl Healing {
         }
 
         if self.open.is_releasing() {
-            self.roll_back(&healed);
+            return self.roll_back(&healed);
+        }
+
+        let is_healed = healed.is_ok_and(|reply| is_healed(&reply.answer));
+        if is_healed && let Some(fencing_token) = shared_token {
+            self.restore_token(fencing_token, held_until).await;
+        }
+    }
+
+    /// Gives a healed hold its owner's fencing token, unless the node has seen one as high. Without
+    /// it, the node mints a new token for the owner's next hold.
+    async fn restore_token(&self, fencing_token: FencingToken, held_until: Moment) {
+        let Self { quorum, renewed, .. } = self;
+        let node = &quorum.nodes[self.node];
+        let request = RaiseFenceRequest::new(renewed.names.clone(), renewed.token, fencing_token);
+        let by = quorum.node_by(quorum.clock.now(), held_until);
+
+        if let Err(error) = node.ask(node.store.raise_fence(&request, by)).await {
+            tracing::debug!(node = %node.at, %error, "a healed hold got no fencing token");
         }
     }
 

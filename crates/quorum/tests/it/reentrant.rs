@@ -195,3 +195,27 @@ async fn hold_is_healed_if_the_inspection_shows_only_its_owner() {
         assert_eq!(heals, 1, "known: {is_known}");
     }
 }
+
+#[tokio::test]
+async fn late_heal_does_not_bring_back_an_outdated_fencing_token() {
+    let fixture = Fixture::new(3);
+    let hold = occupy_as(&fixture, &[1, 2], &owned_by("a")).await;
+    let late_node = &fixture.nodes[0];
+    late_node.inject(Operation::Heal, Fault::HoldRequest);
+    let _ = fixture.renew(hold).await.expect("a reply");
+    fixture.until("a heal is sent", || late_node.calls(Operation::Heal) == 1).await;
+
+    // Node 1 misses the release, and the other two grant the lock to another holder.
+    let release = ReleaseRequest::new(name(), hold);
+    let _ = fixture.nodes[2].release(&release, fixture.by()).await.expect("a reply");
+    let rival = rt::fresh_token();
+    let rival_token = fencing_token(&fixture.take(rival).await);
+    let _ = fixture.release(rival).await.expect("a reply");
+
+    late_node.resume();
+    fixture.until("the heal arrives", || fixture.holder(0) == Some(hold)).await;
+    fixture.break_nodes([2], &DOWN);
+    let (_, next_token) = enter(&fixture, "a").await.expect("a grant");
+
+    assert!(next_token > rival_token, "{next_token:?} follows {rival_token:?}");
+}
