@@ -2,11 +2,13 @@
 //!
 //! On Redis, renewals have their own connection. After a password or certificate is withdrawn, an
 //! older connection stays logged in, so a client can still acquire leases that it cannot renew.
+//!
+//! Keep this in step with `pause_if_refused` in the library's `election/lead.rs`.
 
 use std::time::Duration;
 
 use fencelock::{
-    Error, ErrorKind, LossReason,
+    Error, ErrorKind, LossReason, Released,
     config::Drift,
     error::RetryAdvice,
     sync::{LeaseState, Moment},
@@ -19,8 +21,8 @@ use crate::locking::guard::AnyGuard;
 /// The refused renewal that cost a holder its lease.
 pub(crate) struct Refusal {
     error: Error,
-    /// When the lease expires in the store, which may refuse the release too.
-    pub(crate) lease_end: Moment,
+    /// When the lease expires in the store, unless the store has confirmed its release.
+    lease_end: Option<Moment>,
 }
 
 impl Refusal {
@@ -38,7 +40,20 @@ impl Refusal {
 
         let drift = ttl.saturating_sub(Drift::DEFAULT.validity(ttl));
         let lease_end = now.saturating_add(guard.validity_left()).saturating_add(drift);
-        Some(Self { error, lease_end })
+        Some(Self { error, lease_end: Some(lease_end) })
+    }
+
+    /// Records the result of the release, which the store may refuse too.
+    pub(super) fn after(self, released: Released) -> Self {
+        match released {
+            Released::Unknown => self,
+            _ => Self { lease_end: None, ..self },
+        }
+    }
+
+    /// Returns how long the lease may still keep rivals out.
+    pub(crate) fn lease_left(&self, now: Moment) -> Duration {
+        self.lease_end.map_or(Duration::ZERO, |end| end.saturating_since(now))
     }
 
     /// Returns whether a password file or command may still supply the right password.

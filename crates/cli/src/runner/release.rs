@@ -28,7 +28,7 @@ impl Runner<'_> {
             Ok(released) => released,
             Err(_) => Released::Unknown,
         };
-        self.unconfirmed.set(released == Released::Unknown);
+        self.note_release(released);
 
         let problem = match result {
             Ok(Released::Expired | Released::Taken) if was_valid => {
@@ -55,11 +55,18 @@ impl Runner<'_> {
     /// Releases an unused lock, ignoring `--min-hold`.
     pub(super) async fn release_now(&self, guard: AnyGuard) {
         let released = guard.release_now().await;
-        self.unconfirmed.set(released == Released::Unknown);
+        self.note_release(released);
         self.context.console.detail(|| {
             let what = names::shown(self.job.names);
             format!("{} [{}]", describe_release(&what, released), self.store)
         });
+    }
+
+    fn note_release(&self, released: Released) {
+        self.unconfirmed.set(released == Released::Unknown);
+
+        let refusal = self.refusal.take();
+        self.refusal.set(refusal.map(|refusal| refusal.after(released)));
     }
 
     /// Returns the exit code, and reports a lost lock or an unconfirmed release.

@@ -184,6 +184,34 @@ fn password_file_is_retried_after_a_short_claim() {
     assert_pauses_and_recovers(&fixture, stale_on_redis(&fixture, &servers, &url, &flags));
 }
 
+/// Returns the pause that a leader announces after a refused term with an unused grace period.
+fn pause_after_refused_term(is_release_refused: bool) -> String {
+    let (fixture, servers, url) = single_server("native");
+    let flags = [&FROM_FILE[..], &["--grace=7s", "--claim=15s"]].concat();
+    let mut leader = stale_on_redis(&fixture, &servers, &url, &flags);
+    await_terms(&fixture, 1);
+    if is_release_refused {
+        servers[0].cli(&["CLIENT", "KILL", "USER", "app"]);
+    }
+
+    let announcement = "campaigning again in ";
+    wait_for_stderr(&mut leader, announcement);
+
+    let log = leader.stderr();
+    let (_, rest) = log.split_once(announcement).unwrap();
+    rest.lines().next().unwrap().to_owned()
+}
+
+#[test]
+fn pause_after_a_confirmed_release_is_two_seconds() {
+    assert_eq!(pause_after_refused_term(false), "2s");
+}
+
+#[test]
+fn pause_after_a_refused_release_outlasts_the_lease() {
+    assert_ne!(pause_after_refused_term(true), "2s");
+}
+
 #[test]
 fn forced_release_after_a_brief_refusal_causes_no_pause() {
     let (fixture, servers, url) = single_server(POLLING);

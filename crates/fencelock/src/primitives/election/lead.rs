@@ -199,6 +199,9 @@ impl Campaigns {
 ///
 /// On Redis, renewals have their own connection. After a password or certificate is withdrawn, an
 /// older connection stays logged in, so the candidate could keep winning terms that it cannot renew.
+///
+/// The command line's `runner/refusal.rs` has the same rule. It also allows for a grace period, but
+/// here a term lasts until its lease has expired.
 async fn pause_if_refused(context: &Context, lease: &LeaseCell) {
     let Some(error) = lease.renewal_error() else { return };
     // An untrusted server and a missing database are `Config` errors.
