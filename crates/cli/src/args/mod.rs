@@ -124,6 +124,9 @@ pub(crate) struct Run {
     /// variable or file overrides them. A shorter --max-hold, or --max-ttl on a quorum, lowers the
     /// default --min-hold.
     ///
+    /// A skip exits with 0, so every host runs whatever follows this command. Put chains, pipes and
+    /// monitoring pings inside the lock, as in -c 'dump | gzip > FILE && curl URL'.
+    ///
     /// A store must be selected, and ./fencelock.toml is not read. This flag schedules nothing, and
     /// nested calls do not inherit it.
     #[arg(long)]

@@ -213,12 +213,30 @@ fn other_flags_keep_the_minimum_hold() {
 }
 
 #[test]
+fn documented_chain_runs_only_on_the_host_that_gets_the_lock() {
+    let page = include_str!("../../../../docs/guide/shell.md");
+    let (_, rest) = page.split_once("0 4 * * * /path/to/fencelock ").unwrap();
+    let (flags, script) = rest.lines().next().unwrap().split_once(" -c ").unwrap();
+
+    let server = RedisServer::start();
+    let flags = flags.replace("redis://locks.example/", &format!("{}?{PATIENT}", server.url()));
+    let script = script.trim_matches('\'').replace("/backups/", "");
+    let script = script.replace("/opt/jobs/dump", "echo data");
+    let script = script.replace("/opt/jobs/ping", "gzip -dc db.gz");
+    let host = Fixture::new().set("SHELL", "bash");
+
+    for output in ["data\n", ""] {
+        assert_prints(&host.run(flags.split(' ').chain(["-c", &script])), output);
+    }
+}
+
+#[test]
 fn documented_crontab_entries_run_the_job_once() {
     for page in
         [include_str!("../../../../README.md"), include_str!("../../../../docs/guide/shell.md")]
     {
         let server = RedisServer::start();
-        let (_, rest) = page.split_once("* * * /usr/bin/fencelock ").unwrap();
+        let (_, rest) = page.split_once("* * * /path/to/fencelock ").unwrap();
         let line = rest.lines().next().unwrap().replace("/opt/jobs/report", "echo ran");
         let line = line.replace("redis://locks.example/", &format!("{}?{PATIENT}", server.url()));
 
