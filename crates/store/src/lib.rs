@@ -18,6 +18,8 @@ pub mod conformance;
 pub mod credentials;
 pub mod doctor;
 mod error;
+#[doc(hidden)]
+pub mod failed_releases;
 mod failovers;
 mod faulty;
 #[doc(hidden)]

@@ -21,7 +21,7 @@ use fencelock_core::{
 use fencelock_store::{StoreError, rt};
 
 use self::send::Sending;
-pub(super) use self::single::{attempt, once};
+pub(super) use self::single::attempt;
 use super::{
     plan::{LeaseOptions, Plan},
     wait_state::WaitState,
@@ -51,6 +51,8 @@ pub(crate) struct PendingAcquire {
     slot: Option<WindowSlot>,
     /// Whether no request has used that slot yet.
     is_admitted: bool,
+    /// Whether an abandoned grant of this client may still have held a name at the last request.
+    may_meet_own_grant: bool,
     /// Set if the keeper may release the token of a stalled task.
     offer: Option<TokenOffer>,
     /// Whether the token is in the store's queue.
@@ -82,6 +84,7 @@ impl PendingAcquire {
             outstanding: None,
             slot: None,
             is_admitted: false,
+            may_meet_own_grant: false,
             offer: None,
             queued: false,
             is_whole: false,

@@ -4,6 +4,7 @@ use fencelock_core::{Busy, RetryStrategy};
 
 use super::{
     attempt::attempt,
+    decisive,
     result::AttemptResult,
     retry::{self, Next, Pace, Strategy},
     wait_state::WaitState,
@@ -12,19 +13,33 @@ use crate::{guard::Guard, types::Error};
 
 /// Retries until the lock is granted or the wait limit expires.
 pub(super) async fn lock(wait: &mut WaitState<'_>, retry: &RetryStrategy) -> Result<Guard, Error> {
-    retry::lock(wait, Polling(retry), retry).await
+    let has_retries = retry.start().next_delay(0).is_some();
+    let strategy = if has_retries { Polling::Repeated } else { Polling::Once };
+    retry::lock(wait, strategy, retry).await
 }
 
 /// Retries failures only. Returns `None` if the lock is busy.
 pub(super) async fn lock_if_free(wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
-    retry::repeat(wait, Polling(&RetryStrategy::None), &RetryStrategy::None).await
+    retry::repeat(wait, Polling::BeforeQueueing, &RetryStrategy::None).await
 }
 
-struct Polling<'a>(&'a RetryStrategy);
+/// What follows a busy reply.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Polling {
+    /// The call sleeps, and tries again.
+    Repeated,
+    /// The call gives up.
+    Once,
+    /// The call goes on to wait in another way.
+    BeforeQueueing,
+}
 
-impl Strategy for Polling<'_> {
+impl Strategy for Polling {
     async fn attempt(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
-        attempt(wait).await
+        match self {
+            Self::Once => Box::pin(decisive::attempt(wait)).await,
+            Self::Repeated | Self::BeforeQueueing => attempt(wait).await,
+        }
     }
 
     async fn pause(
@@ -34,8 +49,7 @@ impl Strategy for Polling<'_> {
         _: bool,
         pace: &mut Pace<'_>,
     ) -> Result<Next, Error> {
-        let has_retries = self.0.start().next_delay(0).is_some();
-        if has_retries {
+        if *self == Self::Repeated {
             wait.check_can_wait()?;
         }
 

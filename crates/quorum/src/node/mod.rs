@@ -11,7 +11,8 @@ use std::{
 
 use fencelock_core::{Incarnation, Moment, StoreOffset, StoreTime};
 use fencelock_store::{
-    Clock, Reply, RestartState, Store, StoreError, StoreResult, rt::IgnorePoison,
+    Clock, Reply, RestartState, Store, StoreError, StoreResult, failed_releases::FailedReleases,
+    rt::IgnorePoison,
 };
 
 use crate::node::backoff::Backoff;
@@ -26,6 +27,7 @@ pub(crate) struct Node {
     known: Mutex<Known>,
     /// Limits the retries of background releases.
     pub(crate) backoff: Backoff,
+    pub(crate) failed_releases: Arc<FailedReleases>,
 }
 
 #[derive(Default)]
@@ -48,7 +50,15 @@ impl Node {
     pub(crate) fn new(store: Arc<dyn Store>, quarantine: Duration) -> Self {
         let at = store.to_string();
         let clock = store.clock();
-        Self { store, at, clock, quarantine, known: Mutex::default(), backoff: Backoff::default() }
+        Self {
+            store,
+            at,
+            clock,
+            quarantine,
+            known: Mutex::default(),
+            backoff: Backoff::default(),
+            failed_releases: Arc::default(),
+        }
     }
 
     /// Awaits a reply, and updates the node's known state from it.

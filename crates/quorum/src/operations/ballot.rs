@@ -18,7 +18,7 @@
 use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Binding, Busy, Fence, Grant, Moment, Novelty, Queued, Refusal,
+    AcquireRequest, Acquired, Binding, Fence, Grant, Moment, Novelty, Queued, Refusal,
     ReleaseRequest, StoreOffset, StoreTime,
 };
 use fencelock_store::{BoxFuture, Outcome, Reply, StoreError, StoreErrorKind, StoreResult};
@@ -33,12 +33,10 @@ use crate::{
         sweeper::After,
     },
     voting::{
+        busy,
         fence::{self, Disagreement, Proposal},
         max_ttl, reentrant,
-        tally::{
-            answered, answers, count, failed, grants, is_granted, majority, most_common, no_quorum,
-            until_expired,
-        },
+        tally::{answered, answers, count, failed, grants, is_granted, majority, no_quorum},
     },
 };
 
@@ -165,6 +163,8 @@ struct Ballot {
     sweeping: Sweeping,
     /// For each node, the time on its clock after which it refuses the request.
     deadlines: Vec<Option<StoreTime>>,
+    /// For each node, whether it may still have had an earlier vote of this client.
+    has_failed_release: Vec<bool>,
     ttl: Duration,
     node_by: Moment,
     /// Whether the caller wants a notification when the lock may be free.
@@ -187,6 +187,9 @@ impl Ballot {
             if node.store.capabilities().store_time { node.latest_at(latest) } else { None }
         });
 
+        let has_failed_release =
+            quorum.nodes.iter().map(|node| node.failed_releases.include(&asked.names));
+
         let mut release = ReleaseRequest::new(asked.names.clone(), asked.token);
         release.retain = asked.retain;
         let give_up = node_by.saturating_add(asked.ttl.into());
@@ -197,6 +200,7 @@ impl Ballot {
             open: quorum.in_flight.begin(asked.token),
             sweeping: Sweeping::new(quorum, release, after, give_up),
             deadlines: deadlines.collect(),
+            has_failed_release: has_failed_release.collect(),
             ttl: asked.ttl.into(),
             node_by,
             waits: asked.place.is_some(),
@@ -249,12 +253,17 @@ impl Ballot {
         answered(results) >= self.quorum.needed || failed(results) > self.quorum.spare()
     }
 
+    fn may_be_own(&self, results: &[Option<NodeResult<Acquired>>]) -> bool {
+        busy::may_be_own(&self.quorum, results, &self.has_failed_release)
+    }
+
     /// Releases the partial grants, and returns why the ballot was lost.
     async fn lose(&self, mut round: Round<Acquired>) -> Result<Acquired, StoreError> {
         let entries = if self.waits { QueueEntries::Kept } else { QueueEntries::Removed };
         self.roll_back(&mut round, entries).await;
 
-        round.until(|results| self.is_explained(results)).await;
+        // Further replies may show that the holder is somebody else.
+        round.until(|results| self.is_explained(results) && !self.may_be_own(results)).await;
         let explained = self.explain(round.results());
         let is_queued = matches!(explained, Ok(Acquired::Queued(_)));
         if !is_queued && best_position(round.results()).is_some() {
@@ -281,7 +290,8 @@ impl Ballot {
             return Ok(foreign);
         }
 
-        if let Some(busy) = self.busy(results) {
+        if let Some(mut busy) = busy::merge(quorum, results) {
+            busy.may_be_own = self.may_be_own(results);
             return Ok(match best_position(results) {
                 Some(position) => Acquired::Queued(Queued::new(busy, position)),
                 None => Acquired::Busy(busy),
@@ -302,30 +312,6 @@ impl Ballot {
         }
 
         foreign.ok_or_else(|| no_quorum(quorum, results, Outcome::NotDone, describe))
-    }
-
-    /// Returns the holder that most nodes report, and when enough nodes may be free.
-    fn busy(&self, results: &[Option<NodeResult<Acquired>>]) -> Option<Busy> {
-        let identity = |busy: &Busy| (busy.name.clone(), busy.holder.fencing_token);
-        let common = most_common(busy_replies(results).map(identity))?;
-        let mut shown = busy_replies(results).find(|busy| identity(busy) == common)?.clone();
-
-        let agreeing = busy_replies(results)
-            .filter(|busy| {
-                identity(busy) == common && busy.holder.metadata == shown.holder.metadata
-            })
-            .count();
-        // A failed node may have that holder too.
-        let possibly_agreeing = agreeing + failed(results);
-        shown.is_split = possibly_agreeing < self.quorum.needed;
-
-        let remaining = busy_replies(results).map(|busy| busy.holder.remaining).collect();
-        let missing = self.quorum.needed.saturating_sub(count(results, is_granted));
-        shown.holder.remaining = until_expired(remaining, missing);
-
-        shown.holder.waiting = 0;
-        shown.holder.reserved = false;
-        Some(shown)
     }
 
     fn grant(&self, fence: Fence, results: &[Option<NodeResult<Acquired>>]) -> Grant {
@@ -360,13 +346,21 @@ impl Ballot {
 
         let is_suspect = |node: usize| suspects[node].is_some();
         let nodes = (0..suspects.len()).filter(|node| is_suspect(*node));
-        let late = Arc::new(Releasing::new(quorum, sweeping, open_release, nodes));
+        let mut releasing = Releasing::new(quorum, sweeping, open_release, nodes);
+
+        // After a failed request, the next ballot can use a new connection and overtake this release.
+        let failed_after_vote = self.is_won(round.results());
+        for (node, suspicion) in suspects.iter().enumerate() {
+            if failed_after_vote || *suspicion == Some(Suspicion::Unknown) {
+                releasing.count_as_failed(node);
+            }
+        }
 
         quorum
             .ask_some(
                 &request,
                 by,
-                late,
+                Arc::new(releasing),
                 |store, request, by| store.release(request, by),
                 is_suspect,
             )
@@ -402,7 +396,7 @@ impl Late<Acquired> for Ballot {
             // The node has executed this request, so one more release is enough.
             Err(error) if error.is_grant_kept() => self.sweeping.sweep(node, After::Anything),
             Err(error) if error.outcome() == Outcome::Unknown => {
-                self.sweeping.sweep(node, After::Stray(self.deadlines[node]));
+                self.sweeping.sweep_after_failure(node, After::Stray(self.deadlines[node]));
             }
             _ => {}
         }
@@ -462,15 +456,6 @@ fn suspicion(result: &Option<NodeResult<Acquired>>, entries: QueueEntries) -> Op
         Some(Err(error)) if error.outcome() == Outcome::Unknown => Some(Suspicion::Unknown),
         Some(Err(_)) => None,
     }
-}
-
-/// Returns the replies that found the lock busy, whether or not they queued the request.
-fn busy_replies(results: &[Option<NodeResult<Acquired>>]) -> impl Iterator<Item = &Busy> {
-    answers(results).filter_map(|(_, answer)| match answer {
-        Acquired::Busy(busy) => Some(busy),
-        Acquired::Queued(queued) => Some(&queued.busy),
-        _ => None,
-    })
 }
 
 /// Returns the best queue position on any node.

@@ -6,7 +6,9 @@
 use std::sync::Arc;
 
 use fencelock_core::{Moment, ReleaseRequest, Released};
-use fencelock_store::{Outcome, Reply, StoreErrorKind, StoreResult, rt::sync::watch};
+use fencelock_store::{
+    Outcome, Reply, StoreErrorKind, StoreResult, failed_releases::FailedRelease, rt::sync::watch,
+};
 
 use crate::{
     quorum::Quorum,
@@ -45,6 +47,19 @@ impl Sweeping {
 
     /// Retries the release on one node in the background, until it replies.
     pub(crate) fn sweep(&self, index: usize, after: After) {
+        self.push(index, after, None);
+    }
+
+    /// Works like [`sweep`](Self::sweep), and counts the release as failed until the node replies.
+    pub(crate) fn sweep_after_failure(&self, index: usize, after: After) {
+        self.push(index, after, Some(self.failure(index)));
+    }
+
+    fn failure(&self, index: usize) -> FailedRelease {
+        self.quorum.nodes[index].failed_releases.add(&self.request.names)
+    }
+
+    fn push(&self, index: usize, after: After, failure: Option<FailedRelease>) {
         if self.quorum.is_closed() {
             return;
         }
@@ -55,6 +70,7 @@ impl Sweeping {
             request: self.request.clone(),
             after,
             give_up: self.give_up,
+            failure,
         });
     }
 }
@@ -64,8 +80,9 @@ impl Late<Released> for Sweeping {
         let after = self.after[node];
         match result {
             Ok(reply) if after.is_over(reply) => {}
+            Ok(_) => self.sweep(node, after),
             Err(error) if error.kind() == StoreErrorKind::Closed => {}
-            _ => self.sweep(node, after),
+            Err(_) => self.sweep_after_failure(node, after),
         }
     }
 }
@@ -74,6 +91,7 @@ impl Late<Released> for Sweeping {
 pub(crate) struct Releasing {
     sweeping: Sweeping,
     back: Option<Arc<ReleaseState>>,
+    failures: Vec<FailedRelease>,
     _pending: watch::Receiver<()>,
 }
 
@@ -90,7 +108,12 @@ impl Releasing {
                 back.ask(node);
             }
         }
-        Self { sweeping, back, _pending: quorum.pending_releases.subscribe() }
+        Self { sweeping, back, failures: Vec::new(), _pending: quorum.pending_releases.subscribe() }
+    }
+
+    /// Counts the release on `node` as failed until this round has ended.
+    pub(crate) fn count_as_failed(&mut self, node: usize) {
+        self.failures.push(self.sweeping.failure(node));
     }
 }
 
@@ -102,7 +125,7 @@ impl Late<Released> for Releasing {
             None => false,
         };
 
-        if must_repeat {
+        if must_repeat && result.is_ok() {
             self.sweeping.sweep(node, After::Anything);
         } else {
             self.sweeping.ended(node, result);

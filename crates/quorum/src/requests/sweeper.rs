@@ -14,6 +14,7 @@ use std::{
 use fencelock_core::{Moment, ReleaseRequest, Released, StoreTime, Token};
 use fencelock_store::{
     Clock, Reply, StoreErrorKind,
+    failed_releases::FailedRelease,
     rt::{self, IgnorePoison},
 };
 
@@ -28,6 +29,8 @@ pub(crate) struct Sweep {
     pub(crate) after: After,
     /// When the lease expires on its own.
     pub(crate) give_up: Moment,
+    /// Set from a failure until the node's next reply.
+    pub(crate) failure: Option<FailedRelease>,
 }
 
 impl Sweep {
@@ -37,6 +40,9 @@ impl Sweep {
 
     /// Queues this release behind the running one. One follow-up covers all earlier pushes.
     fn follow(mut self, place: &mut Option<Self>) {
+        // The running release tracks failures, and may continue long after the node has replied.
+        self.failure = None;
+
         if let Some(earlier) = place.take() {
             self.after = self.after.and(earlier.after);
             self.give_up = self.give_up.max(earlier.give_up);
@@ -253,7 +259,7 @@ impl Drop for Running {
 }
 
 async fn release(sweep: Sweep, limit: &NodeTimeout) {
-    let Sweep { node, request, after, give_up, .. } = sweep;
+    let Sweep { node, request, after, give_up, mut failure, .. } = sweep;
     let clock = node.store.clock();
     let mut pause = Backoff::FIRST_PAUSE;
 
@@ -263,6 +269,7 @@ async fn release(sweep: Sweep, limit: &NodeTimeout) {
         match node.ask(node.store.release(&request, by)).await {
             Ok(reply) => {
                 node.backoff.answered();
+                failure = None;
                 if after.is_over(&reply) {
                     return;
                 }
@@ -270,6 +277,7 @@ async fn release(sweep: Sweep, limit: &NodeTimeout) {
             Err(error) if error.kind() == StoreErrorKind::Closed => return,
             Err(_) => {
                 node.backoff.failed(clock.now());
+                failure.get_or_insert_with(|| node.failed_releases.add(&request.names));
                 if clock.now() >= give_up {
                     return;
                 }
@@ -317,6 +325,7 @@ mod tests {
                 request: ReleaseRequest::new(name.clone(), token),
                 after: After::Anything,
                 give_up: by,
+                failure: None,
             });
         };
         let free = async || {

@@ -1,5 +1,6 @@
 //! Turns the nodes' replies into decisions: majorities, fencing tokens and merged views.
 
+pub(crate) mod busy;
 pub(crate) mod fence;
 pub(crate) mod max_ttl;
 pub(crate) mod merge;

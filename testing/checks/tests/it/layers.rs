@@ -57,6 +57,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "withdrawal",
             "attempt",
             "retry",
+            "decisive",
             "polling",
             "retake",
             "ballots",
@@ -126,7 +127,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &["notice", "node", "requests", "quorum", "voting", "operations", "store", "builder"],
     ),
     ("quorum/requests", &["round", "in_flight", "sweeper", "listeners"]),
-    ("quorum/voting", &["tally", "max_ttl", "fence", "reentrant", "merge"]),
+    ("quorum/voting", &["tally", "max_ttl", "fence", "busy", "reentrant", "merge"]),
     (
         "quorum/operations",
         &[

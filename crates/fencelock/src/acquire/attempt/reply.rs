@@ -54,11 +54,13 @@ impl PendingAcquire {
     ) -> Result<AttemptResult, Error> {
         match reply.answer {
             Acquired::Granted(grant) => self.granted(&grant, sent, received),
-            Acquired::Busy(busy) => {
+            Acquired::Busy(mut busy) => {
+                busy.may_be_own |= self.may_meet_own_grant;
                 self.queued = false;
                 Ok(AttemptResult::Busy(busy))
             }
-            Acquired::Queued(queued) => {
+            Acquired::Queued(mut queued) => {
+                queued.busy.may_be_own |= self.may_meet_own_grant;
                 self.queued = true;
                 let times = reply.at.map(|executed| (executed, sent));
                 Ok(AttemptResult::Queued(queued, times))

@@ -8,22 +8,6 @@ use crate::{
     types::{Error, Failures},
 };
 
-/// Makes one attempt, and another if the caller's own delay spoiled it.
-pub(in crate::acquire) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
-    let mut result = attempt(wait).await?;
-    if matches!(result, AttemptResult::Failed(_)) {
-        let is_owed_another = wait.deadline.end_attempt();
-        if is_owed_another {
-            result = Box::pin(attempt(wait)).await?;
-        }
-    }
-
-    match result {
-        AttemptResult::Failed(error) => Ok(AttemptResult::Failed(wait.explain(error))),
-        other => Ok(other),
-    }
-}
-
 /// Makes one attempt with a fresh token.
 pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
     let WaitState { context, plan, .. } = *wait;

@@ -42,6 +42,7 @@ use std::{
 use fencelock_core::{Moment, Released};
 use fencelock_store::{
     Reply,
+    failed_releases::FailedReleases,
     rt::{self, IgnorePoison},
 };
 
@@ -73,6 +74,7 @@ pub(crate) struct Keeper {
     drained_async: rt::sync::Notify,
     renewals: AtomicU64,
     pub(crate) pending_releases: Arc<PendingReleases>,
+    pub(crate) failed_releases: Arc<FailedReleases>,
 }
 
 /// The value of [`State::awaited_by_close`] that covers no job.

@@ -8,5 +8,6 @@ mod reentrant;
 mod restarts;
 mod servers;
 mod settings;
+mod split_votes;
 pub(crate) mod timing;
 pub(crate) mod wakeups;

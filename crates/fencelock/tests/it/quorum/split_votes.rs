@@ -1,0 +1,315 @@
+//! Tests that a call which gives up on a busy lock votes again while no holder has a majority.
+
+use std::{sync::Arc, time::Duration};
+
+use fencelock::{
+    Client, Error,
+    config::RetryStrategy,
+    store::{
+        BoxFuture, Store, StoreErrorKind,
+        core::{
+            AcquireRequest, Acquired, Busy, FencingToken, ForceReleaseRequest, InspectRequest,
+            Inspection, Mode, Owner, Ttl,
+        },
+        rt,
+    },
+    testing::{Fault, FaultyStore, Operation},
+};
+use fencelock_quorum::QuorumStore;
+use fencelock_redis::{Dialect, RedisStore};
+use fencelock_testkit::RedisServer;
+use tokio::task::JoinHandle;
+
+use crate::support::{Simulation, TIMEOUT, millis, name, secs, until, until_async, within};
+
+const DOWN: Fault = Fault::Fail(StoreErrorKind::Unavailable);
+const REQUEST_TIMEOUT: Duration = secs(1);
+
+/// A call on the lock `job`, which returns whether it was granted.
+type Call = fn(Client) -> BoxFuture<'static, Result<bool, Error>>;
+
+const TRY_LOCK: Call =
+    |locks| Box::pin(async move { Ok(locks.mutex("job").try_lock().await?.granted().is_some()) });
+
+/// Retries errors but not a busy lock, as `--cron` does.
+const WITHOUT_RETRIES: Call = |locks| {
+    let mutex = locks.mutex("job").wait(secs(20)).retry(RetryStrategy::None);
+    Box::pin(async move { is_granted(mutex.lock().await) })
+};
+
+const CALLS: [(&str, Call); 5] = [
+    ("try_lock", TRY_LOCK),
+    ("without retries", WITHOUT_RETRIES),
+    ("a wait of zero", |locks| {
+        Box::pin(async move { is_granted(locks.mutex("job").wait(Duration::ZERO).lock().await) })
+    }),
+    ("a set", |locks| {
+        let set = locks.mutexes(["job", "other"]);
+        Box::pin(async move { Ok(set.try_lock().await?.granted().is_some()) })
+    }),
+    ("a re-entrant mutex", |locks| {
+        let mutex = locks.reentrant("job", "me");
+        Box::pin(async move { Ok(mutex.try_lock().await?.granted().is_some()) })
+    }),
+];
+
+fn is_granted<G>(result: Result<G, Error>) -> Result<bool, Error> {
+    match result {
+        Ok(_) => Ok(true),
+        Err(error) if error.is_wait_expired() => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+fn request() -> AcquireRequest {
+    AcquireRequest::new(name("job"), rt::fresh_token(), Ttl::new(secs(60)).unwrap())
+}
+
+async fn ask(store: &impl Store, request: &AcquireRequest) -> Acquired {
+    let by = store.clock().now().saturating_add(TIMEOUT);
+    store.acquire(request, by).await.unwrap().answer
+}
+
+/// Gives one new rival the lock on `nodes`.
+async fn occupy(sim: &Simulation, nodes: &[usize]) {
+    // Rivals differ in their fencing tokens, which follow the clock.
+    sim.clock.advance(millis(1));
+
+    let request = request();
+    for &node in nodes {
+        let answer = ask(sim.nodes[node].inner(), &request).await;
+        assert!(matches!(answer, Acquired::Granted(_)), "{answer:?}");
+    }
+}
+
+/// Returns a quorum in which two rivals have one node each.
+async fn split_quorum() -> Simulation {
+    let sim = Simulation::quorum(3);
+    occupy(&sim, &[0]).await;
+    occupy(&sim, &[1]).await;
+    sim
+}
+
+fn votes(sim: &Simulation) -> u64 {
+    sim.faulty.calls(Operation::Acquire)
+}
+
+/// Starts a call, and returns after its first vote.
+async fn start(sim: &Simulation, call: Call) -> JoinHandle<Result<bool, Error>> {
+    let running = tokio::spawn(call(sim.client.clone()));
+    until("the first vote", || votes(sim) > 0).await;
+    running
+}
+
+async fn finish(sim: &Simulation, call: JoinHandle<Result<bool, Error>>, limit: Duration) -> bool {
+    sim.advance_in_steps(millis(5), limit, "the call returns", || call.is_finished()).await;
+    call.await.unwrap().unwrap()
+}
+
+#[tokio::test]
+async fn call_wins_once_a_rival_has_undone_its_vote() {
+    for (what, call) in CALLS {
+        let sim = split_quorum().await;
+        let call = start(&sim, call).await;
+
+        sim.delete("job");
+
+        assert!(finish(&sim, call, REQUEST_TIMEOUT).await, "{what}");
+    }
+}
+
+#[tokio::test]
+async fn dead_node_does_not_count_for_the_rival() {
+    for (what, call) in CALLS {
+        let sim = Simulation::quorum(3);
+        occupy(&sim, &[0]).await;
+        sim.nodes[1].inject_all(Some(DOWN));
+        let call = start(&sim, call).await;
+
+        sim.delete("job");
+
+        assert!(finish(&sim, call, REQUEST_TIMEOUT).await, "{what}");
+    }
+}
+
+/// The clock does not move, so these calls cannot have paused.
+#[tokio::test]
+async fn majority_for_a_holder_needs_one_vote() {
+    let cases: [(Simulation, &[usize]); 4] = [
+        (Simulation::new(), &[0]),
+        (Simulation::quorum(3), &[0, 1, 2]),
+        (Simulation::quorum(3), &[1, 2]),
+        (Simulation::quorum(5), &[0, 2, 4]),
+    ];
+    for (sim, nodes) in cases {
+        occupy(&sim, nodes).await;
+
+        for call in [TRY_LOCK, WITHOUT_RETRIES] {
+            assert!(!within(call(sim.client.clone())).await.unwrap(), "{nodes:?}");
+        }
+
+        assert_eq!(votes(&sim), 2, "{nodes:?}");
+    }
+}
+
+#[tokio::test]
+async fn owner_with_different_holds_on_each_node_needs_one_vote() {
+    let sim = Simulation::quorum(3);
+    for node in &sim.nodes {
+        sim.clock.advance(millis(1));
+        let mut hold = request();
+        hold.mode = Mode::Owned(Owner::new("rival").unwrap());
+        let _granted = ask(node.inner(), &hold).await;
+    }
+
+    let attempt = within(sim.client.reentrant("job", "me").try_lock()).await.unwrap();
+
+    assert!(attempt.granted().is_none());
+    assert_eq!(votes(&sim), 1);
+}
+
+#[tokio::test]
+async fn lasting_split_is_busy_after_six_repeats() {
+    for call in [TRY_LOCK, WITHOUT_RETRIES] {
+        let sim = split_quorum().await;
+        let call = start(&sim, call).await;
+
+        assert!(!finish(&sim, call, REQUEST_TIMEOUT).await);
+        assert_eq!(votes(&sim), 7);
+    }
+}
+
+#[tokio::test]
+async fn repeat_that_fails_or_hangs_leaves_the_lock_busy() {
+    for fault in [DOWN, Fault::Fail(StoreErrorKind::Denied), Fault::HoldRequest] {
+        for call in [TRY_LOCK, WITHOUT_RETRIES] {
+            let sim = split_quorum().await;
+            for node in &sim.nodes {
+                node.inject(Operation::Acquire, Fault::Pass);
+                node.inject(Operation::Acquire, fault.clone());
+            }
+            let call = start(&sim, call).await;
+
+            assert!(!finish(&sim, call, REQUEST_TIMEOUT + millis(100)).await, "{fault:?}");
+            assert_eq!(votes(&sim), 2, "{fault:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn repeats_end_at_the_wait_limit() {
+    let sim = split_quorum().await;
+    for node in &sim.nodes {
+        node.inject(Operation::Acquire, Fault::Pass);
+        node.inject(Operation::Acquire, Fault::HoldRequest);
+    }
+    let short_wait: Call = |locks| {
+        let mutex = locks.mutex("job").wait(millis(200)).retry(RetryStrategy::None);
+        Box::pin(async move { is_granted(mutex.lock().await) })
+    };
+
+    let call = start(&sim, short_wait).await;
+
+    assert!(!finish(&sim, call, millis(300)).await);
+}
+
+type Nodes = Vec<FaultyStore<RedisStore>>;
+
+fn in_dialect(servers: &[RedisServer], dialect: Dialect) -> (QuorumStore, Nodes) {
+    let node = |server: &RedisServer| {
+        let builder = RedisStore::builder(server.url().parse().unwrap()).dialect(dialect);
+        FaultyStore::new(builder.prefix(format!("{dialect}-")).build().unwrap())
+    };
+    let nodes: Nodes = servers.iter().map(node).collect();
+
+    let stores = nodes.iter().map(|node| Arc::new(node.clone()) as Arc<dyn Store>);
+    (QuorumStore::builder(stores).node_timeout(TIMEOUT).build().unwrap(), nodes)
+}
+
+/// Returns a quorum in each dialect that has a mutex.
+fn in_every_dialect(servers: &[RedisServer]) -> Vec<(QuorumStore, Nodes)> {
+    let has_no_mutex = ["redisson-permits", "redisson-semaphore", "redisson-latch"];
+    let dialects = Dialect::ALL.iter().filter(|dialect| !has_no_mutex.contains(&dialect.name()));
+    dialects.map(|&dialect| in_dialect(servers, dialect)).collect()
+}
+
+fn proposing(fencing_token: u64) -> AcquireRequest {
+    let mut request = request();
+    request.proposed = Some(FencingToken::new(fencing_token).unwrap());
+    request
+}
+
+#[track_caller]
+fn busy(answer: Acquired) -> Busy {
+    let Acquired::Busy(busy) = answer else { panic!("the lock is not busy: {answer:?}") };
+    busy
+}
+
+/// Votes for a lock that is free only on the last of three nodes. As on a real network, that node
+/// replies before the vote is lost.
+async fn lose_vote(quorum: &QuorumStore, nodes: &[FaultyStore<RedisStore>]) -> Busy {
+    nodes[0].inject(Operation::Acquire, Fault::HoldRequest);
+
+    let inspect = InspectRequest::new(name("job"));
+    let has_voted = async || {
+        let by = quorum.clock().now().saturating_add(TIMEOUT);
+        matches!(nodes[2].inspect(&inspect, by).await.unwrap().answer, Inspection::Held(_))
+    };
+    let resume = async {
+        until_async("the free node has voted", has_voted).await;
+        nodes[0].resume();
+    };
+
+    let own = request();
+    let (answer, ()) = tokio::join!(ask(quorum, &own), resume);
+    busy(answer)
+}
+
+#[tokio::test]
+async fn two_rivals_are_undecided_in_every_dialect() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    for (quorum, nodes) in in_every_dialect(&servers) {
+        for node in &nodes[..2] {
+            let _granted = ask(node, &request()).await;
+        }
+
+        let busy = lose_vote(&quorum, &nodes).await;
+
+        assert!(busy.is_undecided, "{quorum}");
+    }
+}
+
+/// A new client proposes the lowest fencing token, and a node that has a higher one keeps that.
+#[tokio::test]
+async fn first_ballots_of_two_new_clients_are_undecided() {
+    for proposals in [&[1][..], &[5, 1]] {
+        let servers = [(); 3].map(|()| RedisServer::start());
+        let (quorum, nodes) = in_dialect(&servers, Dialect::Native);
+        for &proposal in proposals {
+            for node in &nodes[..2] {
+                let by = quorum.clock().now().saturating_add(TIMEOUT);
+                let _ = node.force_release(&ForceReleaseRequest::new(name("job")), by).await;
+                let _granted = ask(node, &proposing(proposal)).await;
+            }
+        }
+
+        let busy = lose_vote(&quorum, &nodes).await;
+
+        assert!(busy.is_undecided, "{proposals:?}: {busy:?}");
+    }
+}
+
+#[tokio::test]
+async fn holder_of_all_nodes_is_decided_in_every_dialect() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    for (quorum, nodes) in in_every_dialect(&servers) {
+        let holder = if quorum.capabilities().fencing { proposing(5) } else { request() };
+        for node in &nodes {
+            let _granted = ask(node, &holder).await;
+        }
+
+        let answer = ask(&quorum, &request()).await;
+
+        assert!(!busy(answer).is_undecided, "{quorum}");
+    }
+}
