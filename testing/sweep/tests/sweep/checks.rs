@@ -17,6 +17,8 @@ pub(crate) enum Violation {
     RanTwice,
     /// A call that should wait, or report a busy lock, succeeded without running its job.
     SilentSkip,
+    /// A call reported a busy lock, which only its own abandoned grant can have held.
+    FalseBusy,
     /// A call failed without a fault, without a message, or with an undocumented code.
     UnexpectedExit,
     /// The lock was still held after every lease should have expired.
@@ -46,8 +48,6 @@ pub(crate) enum Ending {
     Succeeded,
     /// The call reported the fault.
     Failed,
-    /// The call took the lock for busy. Only its own abandoned grant can have held it.
-    Busy,
 }
 
 pub(crate) fn judge(exit: &Exit, promise: Promise, has_fault: bool) -> Result<Ending, Violation> {
@@ -62,7 +62,9 @@ pub(crate) fn judge(exit: &Exit, promise: Promise, has_fault: bool) -> Result<En
 
     let has_skipped = exit.jobs < promise.jobs;
     let ending = match exit.code {
-        Some(code) if has_skipped && promise.if_busy == IfBusy::Exits(code) => Ending::Busy,
+        Some(code) if has_skipped && promise.if_busy == IfBusy::Exits(code) => {
+            return Err(Violation::FalseBusy);
+        }
         Some(0) if has_skipped => return Err(Violation::SilentSkip),
         Some(0) => Ending::Succeeded,
         Some(UNAVAILABLE | LOST) if !exit.stderr.is_empty() => Ending::Failed,

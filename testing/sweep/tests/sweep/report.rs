@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, env, time::Duration};
 
 use fencelock_testkit::proxy::Message;
 
-use crate::{checks::Ending, store::Store, trial::Outcome};
+use crate::{store::Store, trial::Outcome};
 
 /// The share of each store's trials that must reach their fault. The others wait for a message that
 /// depends on timing, such as a poll.
@@ -31,14 +31,12 @@ impl Count {
 pub(crate) struct Report<'a> {
     test: &'a str,
     counts: BTreeMap<String, Count>,
-    /// The trials in which a caller took its own abandoned grant for another holder.
-    busy: Vec<String>,
     failures: Vec<String>,
 }
 
 impl<'a> Report<'a> {
     pub(crate) fn new(test: &'a str) -> Self {
-        Self { test, counts: BTreeMap::new(), busy: Vec::new(), failures: Vec::new() }
+        Self { test, counts: BTreeMap::new(), failures: Vec::new() }
     }
 
     /// Adds a trial without a fault.
@@ -59,10 +57,6 @@ impl<'a> Report<'a> {
         let count = self.counts.entry(store.to_owned()).or_default();
         count.trials += 1;
         count.reached += usize::from(outcome.has_reached_fault);
-
-        if outcome.endings.contains(&Ending::Busy) {
-            self.busy.push(name.to_owned());
-        }
     }
 
     /// Makes a store without any trial count as one that reached too few faults.
@@ -80,9 +74,6 @@ impl<'a> Report<'a> {
             if !count.is_enough() {
                 self.failures.push(format!("{store}: too few trials reached their fault"));
             }
-        }
-        for name in &self.busy {
-            lines.push(format!("{name}: the caller took a free lock for busy"));
         }
         println!("{}", lines.join("\n"));
 

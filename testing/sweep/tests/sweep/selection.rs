@@ -29,6 +29,7 @@ const SAMPLE: &[&str] = &[
     "sentinel+replicas/cron/outage",
     "cluster/run/late",
     "quorum/no-wait/late",
+    "quorum/cron/refused",
     "degraded/run/silent",
     "degraded+replicas/run/outage",
     "postgres/run/late",

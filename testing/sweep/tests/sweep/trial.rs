@@ -45,7 +45,6 @@ const EXPIRY_MARGIN: Duration = Duration::from_secs(20);
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) violations: BTreeSet<Violation>,
-    pub(crate) endings: Vec<Ending>,
     pub(crate) has_reached_fault: bool,
     pub(crate) messages: Vec<Message>,
     /// The number of servers that the caller had to reach through a proxy.
@@ -198,7 +197,6 @@ impl<'a> Trial<'a> {
             self.violate(violation);
             Ending::Failed
         });
-        self.outcome.endings.push(ending);
         Ok((ending, exit))
     }
 
