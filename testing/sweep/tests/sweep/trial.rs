@@ -32,6 +32,10 @@ pub(crate) const TTL: Duration = Duration::from_secs(15);
 /// How long a caller that cannot renew its lease lets its job run, with a margin.
 const UNRENEWED_JOB: Duration = TTL.saturating_sub(Duration::from_secs(3));
 
+/// `run` subscribes and renews 100 ms into its job. On a fast machine, a job that waited only for
+/// its rival would end before those messages, and the trials that start there would miss their fault.
+const JOB_LENGTH_MIN: Duration = Duration::from_millis(300);
+
 /// The request timeout of a caller that meets a fault.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
 
@@ -180,6 +184,10 @@ impl<'a> Trial<'a> {
                     ));
                     for name in 0..self.names.len() {
                         self.see_token(name, fencing_token);
+                    }
+
+                    if self.fault_age().is_none() {
+                        thread::sleep(JOB_LENGTH_MIN);
                     }
 
                     // A caller that hears of its loss may stop the job before a rival meets it.
