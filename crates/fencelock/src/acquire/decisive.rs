@@ -3,14 +3,15 @@
 //! Its caller takes "busy" to mean that somebody else has the lock, and may skip a job. Two kinds of
 //! busy reply do not show that:
 //!
-//! - The holder may be a grant that this client has abandoned. The attempt then fails.
 //! - A quorum's replies show no majority for any holder, so every rival may have lost too. The call
 //!   then votes again after a random pause, as in Redlock.
+//! - The holder may be a grant that this client has abandoned. If the last reply leaves that open,
+//!   the attempt fails.
 //!
 //! There are at most [`MOST_REPEATS`] such votes. Together they get one request timeout, within the
 //! call's wait limit, because a call that outwaited a real holder could run its job again.
 
-use fencelock_core::{Busy, Moment};
+use fencelock_core::Moment;
 use fencelock_store::rt;
 
 use super::{attempt, result::AttemptResult, retry::ballot_window, wait_state::WaitState};
@@ -39,10 +40,15 @@ pub(super) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Erro
 pub(super) async fn attempt(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
     let mut result = attempt::attempt(wait).await?;
     if let AttemptResult::Busy(busy) = &result
-        && needs_another_vote(busy)
-        && let Some(later) = Box::pin(vote_again(wait)).await
+        && busy.is_undecided
     {
-        result = later;
+        // With a deadline instead of a cancellation, a quorum undoes its own votes, which is cheaper.
+        let limit = limit_of_repeats(wait);
+        wait.deadline.set_ceiling(limit);
+        let later = Box::pin(vote_again(wait, limit)).await;
+        wait.deadline.set_ceiling(Moment::NEVER);
+
+        result = later.unwrap_or(result);
     }
 
     match result {
@@ -53,17 +59,12 @@ pub(super) async fn attempt(wait: &mut WaitState<'_>) -> Result<AttemptResult, E
     }
 }
 
-const fn needs_another_vote(busy: &Busy) -> bool {
-    busy.is_undecided && !busy.may_be_own
-}
-
-/// Repeats an undecided vote. Returns the last grant or busy reply, if there was any.
-async fn vote_again(wait: &mut WaitState<'_>) -> Option<AttemptResult> {
+/// Repeats an undecided vote until `limit`. Returns the last grant or busy reply, if there was any.
+async fn vote_again(wait: &mut WaitState<'_>, limit: Moment) -> Option<AttemptResult> {
     let WaitState { context, plan, .. } = *wait;
     context.check_can_wait(plan.names()).ok()?;
 
     let clock = &context.clock;
-    let limit = limit_of_repeats(wait);
     let mut last_reply = None;
 
     for collisions in 1..=MOST_REPEATS {
@@ -78,14 +79,12 @@ async fn vote_again(wait: &mut WaitState<'_>) -> Option<AttemptResult> {
         let window = ballot_window(context, collisions).min(latest_start.saturating_since(now) / 2);
         clock.sleep_until(now.saturating_add(rt::jitter(window))).await;
 
-        match clock.timeout_at(limit, attempt::attempt(wait)).await {
-            Some(Ok(AttemptResult::Busy(busy))) if needs_another_vote(&busy) => {
+        match attempt::attempt(wait).await {
+            Ok(AttemptResult::Busy(busy)) if busy.is_undecided => {
                 last_reply = Some(AttemptResult::Busy(busy));
             }
-            Some(Ok(reply @ (AttemptResult::Granted(_) | AttemptResult::Busy(_)))) => {
-                return Some(reply);
-            }
-            // A repeat must not turn a skip into an error.
+            Ok(reply @ (AttemptResult::Granted(_) | AttemptResult::Busy(_))) => return Some(reply),
+            // The failure of a repeat must not turn a skip into an error.
             _ => break,
         }
     }

@@ -76,7 +76,8 @@ async fn vote(quorum: &Arc<Quorum>, request: &AcquireRequest, by: Moment) -> Sto
         asked.place = None;
     }
 
-    let ballot = Arc::new(Ballot::new(quorum, &asked, node_by));
+    let is_hurried = by < quorum.ballot_by(now, Moment::NEVER);
+    let ballot = Arc::new(Ballot::new(quorum, &asked, node_by, is_hurried));
     let mut round = ballot.ask(&asked, now, node_by);
 
     // Measure before the last votes, because a split vote waits for a silent minority.
@@ -167,6 +168,8 @@ struct Ballot {
     has_failed_release: Vec<bool>,
     ttl: Duration,
     node_by: Moment,
+    /// Whether the caller allows less than the node timeout, so that a timeout shows no fault.
+    is_hurried: bool,
     /// Whether the caller wants a notification when the lock may be free.
     waits: bool,
 }
@@ -180,7 +183,12 @@ enum QueueEntries {
 }
 
 impl Ballot {
-    fn new(quorum: &Arc<Quorum>, asked: &AcquireRequest, node_by: Moment) -> Self {
+    fn new(
+        quorum: &Arc<Quorum>,
+        asked: &AcquireRequest,
+        node_by: Moment,
+        is_hurried: bool,
+    ) -> Self {
         // The offset may be wrong by up to the threshold for a clock step.
         let latest = node_by.saturating_add(StoreOffset::STEP);
         let deadlines = quorum.nodes.iter().map(|node| {
@@ -203,6 +211,7 @@ impl Ballot {
             has_failed_release: has_failed_release.collect(),
             ttl: asked.ttl.into(),
             node_by,
+            is_hurried,
             waits: asked.place.is_some(),
         }
     }
@@ -292,6 +301,7 @@ impl Ballot {
 
         if let Some(mut busy) = busy::merge(quorum, results) {
             busy.may_be_own = self.may_be_own(results);
+            busy.is_undecided |= busy.may_be_own;
             return Ok(match best_position(results) {
                 Some(position) => Acquired::Queued(Queued::new(busy, position)),
                 None => Acquired::Busy(busy),
@@ -351,7 +361,8 @@ impl Ballot {
         // After a failed request, the next ballot can use a new connection and overtake this release.
         let failed_after_vote = self.is_won(round.results());
         for (node, suspicion) in suspects.iter().enumerate() {
-            if failed_after_vote || *suspicion == Some(Suspicion::Unknown) {
+            let has_failed = failed_after_vote || *suspicion == Some(Suspicion::Unknown);
+            if has_failed && !self.is_hurried {
                 releasing.count_as_failed(node);
             }
         }
@@ -396,7 +407,7 @@ impl Late<Acquired> for Ballot {
             // The node has executed this request, so one more release is enough.
             Err(error) if error.is_grant_kept() => self.sweeping.sweep(node, After::Anything),
             Err(error) if error.outcome() == Outcome::Unknown => {
-                self.sweeping.sweep_after_failure(node, After::Stray(self.deadlines[node]));
+                self.sweeping.sweep(node, After::Stray(self.deadlines[node]));
             }
             _ => {}
         }

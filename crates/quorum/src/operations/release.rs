@@ -50,11 +50,6 @@ impl Sweeping {
         self.push(index, after, None);
     }
 
-    /// Works like [`sweep`](Self::sweep), and counts the release as failed until the node replies.
-    pub(crate) fn sweep_after_failure(&self, index: usize, after: After) {
-        self.push(index, after, Some(self.failure(index)));
-    }
-
     fn failure(&self, index: usize) -> FailedRelease {
         self.quorum.nodes[index].failed_releases.add(&self.request.names)
     }
@@ -82,7 +77,7 @@ impl Late<Released> for Sweeping {
             Ok(reply) if after.is_over(reply) => {}
             Ok(_) => self.sweep(node, after),
             Err(error) if error.kind() == StoreErrorKind::Closed => {}
-            Err(_) => self.sweep_after_failure(node, after),
+            Err(_) => self.push(node, after, Some(self.failure(node))),
         }
     }
 }

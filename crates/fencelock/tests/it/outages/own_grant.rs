@@ -11,7 +11,7 @@ use fencelock::{
 
 use crate::{
     quorum::wakeups::hold,
-    support::{Simulation, millis, secs, within},
+    support::{Simulation, millis, secs, until, within},
 };
 
 const DOWN: Fault = Fault::Fail(StoreErrorKind::Unavailable);
@@ -153,4 +153,46 @@ async fn lease_that_a_minimum_hold_keeps_is_busy() {
     let attempt = within(job(&sim).try_lock()).await.unwrap();
 
     assert!(attempt.granted().is_none());
+}
+
+#[tokio::test]
+async fn task_in_a_local_queue_fails_too() {
+    let sim = Simulation::new();
+    abandon_grant(&sim).await;
+    let head = job(&sim).wait(secs(10));
+    let _head = tokio::spawn(async move { head.lock().await });
+    until("the first task is queued", || sim.waiting("job") == 1).await;
+
+    let error = outcome(&sim, job(&sim).wait(millis(300))).await.unwrap_err();
+
+    assert!(error.is_unavailable(), "{error}");
+}
+
+/// A vote that a short wait cuts off says nothing about the node.
+#[tokio::test]
+async fn short_wait_on_a_degraded_quorum_casts_no_doubt_on_a_real_holder() {
+    let sim = Simulation::quorum_with_timeout(3, secs(20));
+    hold(&sim).await;
+    sim.nodes[2].inject_all(Some(DOWN));
+    sim.nodes[0].inject(Operation::Acquire, Fault::HoldReply);
+    sim.nodes[0].inject(Operation::Release, Fault::HoldReply);
+    outcome(&sim, job(&sim).wait(millis(200))).await.unwrap_err();
+
+    let error = outcome(&sim, job(&sim).wait(Duration::ZERO)).await.unwrap_err();
+
+    assert!(error.is_wait_expired(), "{error}");
+}
+
+#[tokio::test]
+async fn wait_that_ends_before_a_slow_release_reports_a_real_holder() {
+    let sim = Simulation::connected().await;
+    sim.hold_as_other("job");
+    sim.faulty.inject(Operation::Release, Fault::HoldReply);
+    sim.faulty.inject(Operation::Release, Fault::HoldReply);
+    let mutex = job(&sim).strict_fifo().wait(millis(200));
+    outcome(&sim, mutex.clone()).await.unwrap_err();
+
+    let error = outcome(&sim, mutex).await.unwrap_err();
+
+    assert!(error.is_wait_expired(), "{error}");
 }
