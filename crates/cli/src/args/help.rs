@@ -123,10 +123,10 @@ Processes that COMMAND leaves in its group are stopped as under `run`, but get
 at most 1s before their TERM if COMMAND has failed.
 
 A store error at start-up is fatal (64, 69, 77 or 78). After that, a candidate
-waits for the store to recover, but it exits if the store refuses its login. A
-leader exits only if that refusal has also cost it the lock. With a password
-file or command, both retry a refused password instead. To outlast a problem
-with a certificate, run `elect` under a service manager.
+waits for the store to recover. If the store refuses its password, a waiting
+candidate exits, and so does a leader once it cannot renew. With a password
+file or command, it retries instead. An expired or untrusted certificate still
+ends it, so run it under a service manager.
 
 Library observers see --meta info=VALUE as the leader's info, which cannot
 change during a term. The fencing token numbers the term. `elect` rejects the

@@ -125,7 +125,8 @@ pub(crate) struct Run {
     /// default --min-hold.
     ///
     /// A skip exits with 0, so every host runs whatever follows this command. Put chains, pipes and
-    /// monitoring pings inside the lock, as in -c 'dump | gzip > FILE && curl URL'.
+    /// monitoring pings inside the lock, as in -c 'backup && curl URL'. With a pipe, as in -c 'set -o
+    /// pipefail; dump | gzip > FILE', set SHELL=/bin/bash so that a failed first stage is reported.
     ///
     /// A store must be selected, and ./fencelock.toml is not read. This flag schedules nothing, and
     /// nested calls do not inherit it.

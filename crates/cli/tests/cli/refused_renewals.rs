@@ -209,7 +209,10 @@ fn pause_after_a_confirmed_release_is_two_seconds() {
 
 #[test]
 fn pause_after_a_refused_release_outlasts_the_lease() {
-    assert_ne!(pause_after_refused_term(true), "2s");
+    let pause = pause_after_refused_term(true);
+
+    let seconds: f64 = pause.trim_end_matches('s').parse().unwrap();
+    assert!(seconds > 2.0, "{pause}");
 }
 
 #[test]
