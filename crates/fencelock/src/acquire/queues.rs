@@ -164,6 +164,7 @@ impl Queue {
             position: None,
             name: self.key.names.first().clone(),
             holder: HolderView::of(&cell.as_holder()),
+            may_be_own: false,
         };
         Some((view, cell.confirmed_at()))
     }

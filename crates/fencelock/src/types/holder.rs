@@ -211,11 +211,18 @@ pub struct BusyView {
     pub name: LockName,
     /// The current holder.
     pub holder: HolderView,
+    /// Whether that holder may be a grant that this client has failed to release.
+    pub(crate) may_be_own: bool,
 }
 
 impl BusyView {
     pub(crate) fn of(busy: &fencelock_core::Busy) -> Self {
-        Self { position: None, name: busy.name.clone(), holder: HolderView::of(&busy.holder) }
+        Self {
+            position: None,
+            name: busy.name.clone(),
+            holder: HolderView::of(&busy.holder),
+            may_be_own: busy.may_be_own,
+        }
     }
 }
 

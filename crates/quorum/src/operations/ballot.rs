@@ -76,7 +76,7 @@ async fn vote(quorum: &Arc<Quorum>, request: &AcquireRequest, by: Moment) -> Sto
         asked.place = None;
     }
 
-    let is_hurried = by < quorum.ballot_by(now, Moment::NEVER);
+    let is_hurried = by < now.saturating_add(quorum.node_timeout.least);
     let ballot = Arc::new(Ballot::new(quorum, &asked, node_by, is_hurried));
     let mut round = ballot.ask(&asked, now, node_by);
 
@@ -168,7 +168,7 @@ struct Ballot {
     has_failed_release: Vec<bool>,
     ttl: Duration,
     node_by: Moment,
-    /// Whether the caller allows less than the node timeout, so that a timeout shows no fault.
+    /// Whether the caller allows less than the configured node timeout.
     is_hurried: bool,
     /// Whether the caller wants a notification when the lock may be free.
     waits: bool,
@@ -359,10 +359,12 @@ impl Ballot {
         let mut releasing = Releasing::new(quorum, sweeping, open_release, nodes);
 
         // After a failed request, the next ballot can use a new connection and overtake this release.
+        // A request that a short wait has cut off shows no fault of its connection.
         let failed_after_vote = self.is_won(round.results());
+        let was_cut_off = self.is_hurried && quorum.clock.now() >= self.node_by;
         for (node, suspicion) in suspects.iter().enumerate() {
             let has_failed = failed_after_vote || *suspicion == Some(Suspicion::Unknown);
-            if has_failed && !self.is_hurried {
+            if has_failed && !was_cut_off {
                 releasing.count_as_failed(node);
             }
         }

@@ -13,8 +13,6 @@ use crate::{
 pub(crate) struct Contention {
     /// The last known holder, and when the store reported it.
     seen: Option<(BusyView, Moment)>,
-    /// Whether that holder may be a grant that this client has abandoned.
-    may_be_own: bool,
     refusal: Refusal,
     /// Whether the caller waited in a queue, which shows that the lock is busy.
     was_queued: bool,
@@ -83,16 +81,11 @@ impl Contention {
 
     pub(super) fn see(&mut self, view: BusyView, at: Moment) {
         self.seen = Some((view, at));
-        self.may_be_own = false;
     }
 
-    /// Records that the holder just seen may be a grant that this client has abandoned.
-    pub(super) fn doubt_holder(&mut self) {
-        self.may_be_own = true;
-    }
-
-    pub(super) const fn may_be_own(&self) -> bool {
-        self.may_be_own
+    /// Returns `true` if the last known holder may be a grant that this client has abandoned.
+    pub(super) fn may_be_own(&self) -> bool {
+        self.seen.as_ref().is_some_and(|(view, _)| view.may_be_own)
     }
 
     pub(super) fn see_if_newer(&mut self, view: BusyView, at: Moment) {

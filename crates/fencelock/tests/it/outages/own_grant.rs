@@ -11,7 +11,7 @@ use fencelock::{
 
 use crate::{
     quorum::wakeups::hold,
-    support::{Simulation, millis, secs, until, within},
+    support::{Simulation, millis, secs, within},
 };
 
 const DOWN: Fault = Fault::Fail(StoreErrorKind::Unavailable);
@@ -157,15 +157,36 @@ async fn lease_that_a_minimum_hold_keeps_is_busy() {
 
 #[tokio::test]
 async fn task_in_a_local_queue_fails_too() {
-    let sim = Simulation::new();
-    abandon_grant(&sim).await;
-    let head = job(&sim).wait(secs(10));
-    let _head = tokio::spawn(async move { head.lock().await });
-    until("the first task is queued", || sim.waiting("job") == 1).await;
+    for sim in one_store_and_a_quorum() {
+        abandon_grant(&sim).await;
 
-    let error = outcome(&sim, job(&sim).wait(millis(300))).await.unwrap_err();
+        // Fewer tasks than this may ask a store at once.
+        let mut tasks = Vec::new();
+        for _ in 0..20 {
+            let mutex = job(&sim).wait(secs(10));
+            tasks.push(tokio::spawn(async move { mutex.lock().await }));
+        }
+        tokio::task::yield_now().await;
 
-    assert!(error.is_unavailable(), "{error}");
+        let error = outcome(&sim, job(&sim).wait(millis(300))).await.unwrap_err();
+
+        assert!(error.is_unavailable(), "{error}");
+    }
+}
+
+/// The release stays in the old connection, and the next vote overtakes it on a new one.
+#[tokio::test]
+async fn vote_that_overtakes_a_pending_release_fails() {
+    let sim = Simulation::quorum_with_timeout(3, secs(20));
+    for node in &sim.nodes {
+        node.inject(Operation::Acquire, Fault::LostReply);
+        node.inject(Operation::Release, Fault::HoldRequest);
+    }
+    outcome(&sim, job(&sim).wait(Duration::ZERO)).await.unwrap_err();
+
+    let error = outcome(&sim, job(&sim).wait(Duration::ZERO)).await.unwrap_err();
+
+    assert!(error.to_string().contains("an earlier grant"), "{error}");
 }
 
 /// A vote that a short wait cuts off says nothing about the node.
