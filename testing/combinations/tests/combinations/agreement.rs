@@ -99,7 +99,7 @@ pub(crate) async fn check_freed(run: &Run) {
         link.settle().await;
     }
 
-    // Both are shorter than the default TTL, so its expiry cannot hide a missing release.
+    // Both are shorter than the default TTL, so without faults no expiry can hide a missing release.
     let patience = match run.time {
         Time::Paused | Time::Faulty => ROUND_TRIPS * 2,
         Time::Real => ms(20_000),

@@ -44,9 +44,12 @@ def call(take: Callable[[], fencelock.Guard | None], command: list[str]) -> int:
 
         with held:
             return run_job(held, command)
-    except fencelock.Error as error:
+    except fencelock.Unavailable as error:
         print(repr(error), file=sys.stderr)
         return UNAVAILABLE
+    except fencelock.Lost as error:
+        print(repr(error), file=sys.stderr)
+        return LOST
 
 
 def main() -> int:
