@@ -20,8 +20,15 @@ LOST = 79
 # A job is killed this many seconds before its lease ends, which allows for a busy machine.
 KILL_MARGIN = 2.5
 
+# A job starts only with this many seconds of its lease, which is more than a waiter's first claim.
+HEADROOM = 7.5
+
 
 def run_job(held: fencelock.Guard, command: list[str]) -> int:
+    while held.validity_left < HEADROOM:
+        held.check()
+        time.sleep(0.02)
+
     environment = {**os.environ, "FENCELOCK_FENCING_TOKEN": str(held.fencing_token or "")}
     job = subprocess.Popen(command, env=environment, start_new_session=True)
 
