@@ -4,9 +4,8 @@ use fencelock_core::{Busy, RetryStrategy};
 
 use super::{
     attempt::attempt,
-    decisive,
     result::AttemptResult,
-    retry::{self, Next, Pace, Strategy},
+    retry::{self, Next, Pace, Strategy, decisive},
     wait_state::WaitState,
 };
 use crate::{guard::Guard, types::Error};

@@ -4,6 +4,8 @@
 //! typical round trips. That range doubles with each split, up to 16 round trips. A busy reply that
 //! is not split resets it.
 
+pub(super) mod decisive;
+
 use std::time::Duration;
 
 use fencelock_core::{Backoff, Busy, Moment, RetryStrategy};

@@ -57,7 +57,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "withdrawal",
             "attempt",
             "retry",
-            "decisive",
             "polling",
             "retake",
             "ballots",

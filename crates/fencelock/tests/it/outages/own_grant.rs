@@ -177,11 +177,12 @@ async fn task_in_a_local_queue_fails_too() {
 /// The release stays in the old connection, and the next vote overtakes it on a new one.
 #[tokio::test]
 async fn vote_that_overtakes_a_pending_release_fails() {
-    let sim = Simulation::quorum_with_timeout(3, secs(20));
+    let sim = Simulation::quorum_with_timeout(3, millis(900));
     for node in &sim.nodes {
         node.inject(Operation::Acquire, Fault::LostReply);
-        node.inject(Operation::Release, Fault::HoldRequest);
+        node.inject_all(Some(Fault::HoldRequest));
     }
+    resume_acquires(&sim);
     outcome(&sim, job(&sim).wait(Duration::ZERO)).await.unwrap_err();
 
     let error = outcome(&sim, job(&sim).wait(Duration::ZERO)).await.unwrap_err();

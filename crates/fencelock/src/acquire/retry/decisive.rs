@@ -14,14 +14,17 @@
 use fencelock_core::Moment;
 use fencelock_store::rt;
 
-use super::{attempt, result::AttemptResult, retry::ballot_window, wait_state::WaitState};
-use crate::types::Error;
+use super::ballot_window;
+use crate::{
+    acquire::{attempt, result::AttemptResult, wait_state::WaitState},
+    types::Error,
+};
 
 /// A real holder can also look undecided, as on a bare majority, and then costs this many votes.
 const MOST_REPEATS: u32 = 6;
 
 /// Makes one attempt, and another if the caller's own delay spoiled it.
-pub(super) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
+pub(in crate::acquire) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
     let mut result = attempt(wait).await?;
     if matches!(result, AttemptResult::Failed(_)) {
         let is_owed_another = wait.deadline.end_attempt();
@@ -37,7 +40,7 @@ pub(super) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Erro
 }
 
 /// Makes an attempt whose busy result is final.
-pub(super) async fn attempt(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
+pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
     let mut result = attempt::attempt(wait).await?;
     if let AttemptResult::Busy(busy) = &result
         && busy.is_undecided
