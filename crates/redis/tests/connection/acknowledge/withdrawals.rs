@@ -66,7 +66,7 @@ async fn lose_withdrawal(
             Ending::Resent => {}
         }
         proxy.cut();
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     let result = rt::first(store.acquire(request, soon(store)), fault).await;
 
