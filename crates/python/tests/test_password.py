@@ -97,7 +97,7 @@ def test_postgres_logs_in_with_the_new_password(name: str) -> None:
         Path(rules).write_text("local all all scram-sha-256")
         db.execute("SELECT pg_reload_conf()")
         with connect(url.replace("user=locks", "user=app"), lambda: passwords[-1]) as locks:
-            with locks.lock(name, ttl=5) as held:
+            with locks.lock(name, ttl=15) as held:
                 passwords.append("second")
                 db.execute("ALTER ROLE app PASSWORD 'second'")
                 sessions = "pg_stat_activity WHERE usename = 'app'"
