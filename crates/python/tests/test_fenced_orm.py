@@ -75,9 +75,11 @@ class Shop:
         self.routing_session: type[Session] = LockAwareSession
 
         if framework == "django":
-            self.source = example_with("from django.db")
+            job, view = example_with("def bill(pk)"), example_with("LockErrors")
         else:
-            self.source = example_with("FastAPI()")
+            job, view = example_with("def bill(pk: int)"), example_with("FastAPI()")
+        # The view's example has all the imports and globals that the job needs.
+        self.source = view + job[job.index("def bill") :]
 
     def read(self, column: str) -> int:
         [(value,)] = self.db.execute(f"SELECT {column} FROM shop_account")

@@ -24,7 +24,7 @@ from servers import Redis, redis_server
 from support import COMMAND_LINE, LIMIT, eventually, run, started, waiting
 
 # The others have their own tests, because most are only parts of a project.
-PROGRAMS = [example for example in EXAMPLES if not re.search("Account|from leader", example)]
+PROGRAMS = [it for it in EXAMPLES if not re.search("Account|LockName|from leader", it)]
 
 
 @pytest.mark.parametrize("example", PROGRAMS, ids=range(len(PROGRAMS)))

@@ -1,6 +1,5 @@
 """Serves the guide's Django and FastAPI recipes, with their accounts in PostgreSQL."""
 
-import re
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
@@ -17,6 +16,7 @@ from examples import (
     SQLALCHEMY_MODELS,
     STALL,
     example_with,
+    insert_line,
     replace_once,
     save,
     serving,
@@ -109,19 +109,6 @@ def is_blocked_on_a_row(shop: psycopg.Connection) -> bool:
     return shop.execute("SELECT FROM pg_locks WHERE NOT granted").rowcount > 0
 
 
-def insert_line(source: str, before: str, line: str) -> str:
-    """Inserts a line above the only one that matches the pattern `before`."""
-    source, count = re.subn(rf"^( +)(?=.*({before}))", rf"\1{line}\n\1", source, flags=re.M)
-    assert count == 1
-    return source
-
-
-def view_with(text: str) -> str:
-    """Returns a recipe without its job, which `test_fenced_orm` runs."""
-    view, _ = example_with(text).split("def bill")
-    return view
-
-
 def stall_before_block(source: str) -> str:
     return insert_line(source, r"fenced\(held", "stall()")
 
@@ -162,10 +149,10 @@ class Project:
 
     def source(self, *, is_fenced: bool) -> str:
         if self.framework == "django":
-            source = DJANGO_PROJECT.format(views=view_with("from django.db"), **self.database)
+            source = DJANGO_PROJECT.format(views=example_with("LockErrors"), **self.database)
         else:
             address = "///postgres?user={user}&host={host}".format(**self.database)
-            source = replace_once(view_with("FastAPI()"), "//localhost/shop", address)
+            source = replace_once(example_with("FastAPI()"), "//localhost/shop", address)
 
         if self.framework == "fastapi-async":
             set_up, _ = source.split("def debit")

@@ -50,6 +50,65 @@ class Refund(Entry):
         db_table = "refund"
 
 
+class Card(models.Model):
+    id = models.IntegerField(primary_key=True)
+    account = models.ForeignKey(Account, models.CASCADE)
+    label = models.CharField(max_length=20)
+    balance = models.IntegerField()
+    fence = models.BigIntegerField(default=0, editable=False)
+
+    class Meta:
+        db_table = "card"
+
+
+class Person(models.Model):
+    id = models.IntegerField(primary_key=True)
+    password = models.IntegerField()
+
+    class Meta:
+        db_table = "person"
+
+
+class Customer(Person):
+    balance = models.IntegerField()
+    fence = models.BigIntegerField()
+
+    class Meta:
+        db_table = "customer"
+
+
+class Member(Customer):
+    points = models.IntegerField()
+
+    class Meta:
+        db_table = "member"
+
+
+class Patron(Member):
+    class Meta:
+        db_table = "patron"
+
+
+class CustomerProxy(Customer):
+    class Meta:
+        proxy = True
+
+
+class AsSavings(models.QuerySet):
+    """Returns an instance of the subclass, as the managers of django-polymorphic do."""
+
+    def get(self, *conditions: models.Q) -> object:
+        found = super().get(*conditions)
+        return Savings.objects.get(pk=found.pk) if isinstance(found, Account) else found
+
+
+class AnyAccount(Account):
+    objects = AsSavings.as_manager()
+
+    class Meta:
+        proxy = True
+
+
 class Seat(models.Model):
     pk = models.CompositePrimaryKey("hall", "place")
     place = models.IntegerField()

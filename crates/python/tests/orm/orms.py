@@ -83,14 +83,20 @@ class Django(Orm):
         self.connection.close()
         del django.db.connections[self.connection.alias]
 
+    def get(self, model: type, pk: object) -> object:
+        return model.objects.get(pk=pk)
+
     def read(self) -> object:
-        return self.models.Account.objects.get(pk=1)
+        return self.get(self.models.Account, 1)
 
     def save(self, row: object) -> None:
         row.save()
 
     def delete(self, row: object) -> None:
         row.delete()
+
+    def flush(self) -> None:
+        """Does nothing, because Django defers no writes."""
 
     def commit(self) -> None:
         """Does nothing, because Django autocommits."""
@@ -101,6 +107,9 @@ class Django(Orm):
 
     def commit_method(self) -> tuple[object, str]:
         return self.connection, "commit"
+
+    def statement_method(self) -> tuple[object, str]:
+        return self.connection, "create_cursor"
 
 
 class SqlAlchemy(Orm):
@@ -132,8 +141,11 @@ class SqlAlchemy(Orm):
     def fenced_all(self, held: Guard, model: type, pks: object) -> Block:
         return fencelock.sqlalchemy.fenced_all(held, self.session, model, pks)
 
+    def get(self, model: type, pk: object) -> object:
+        return self.call(self.session.get, model, pk)
+
     def read(self) -> object:
-        account = self.call(self.session.get, self.models.Account, 1)
+        account = self.get(self.models.Account, 1)
         self.session.expunge(account)
         self.commit()
         return account
@@ -146,6 +158,9 @@ class SqlAlchemy(Orm):
     def delete(self, row: object) -> None:
         self.call(self.session.delete, row)
 
+    def flush(self) -> None:
+        self.call(self.session.flush)
+
     def commit(self) -> None:
         self.call(self.session.commit)
 
@@ -154,6 +169,9 @@ class SqlAlchemy(Orm):
 
     def commit_method(self) -> tuple[object, str]:
         return self.engine.dialect, "do_commit"
+
+    def statement_method(self) -> tuple[object, str]:
+        return self.engine.dialect, "do_execute"
 
 
 class Asyncio(SqlAlchemy):

@@ -45,6 +45,39 @@ class Refund(Entry):
     fence: Mapped[int] = mapped_column(BigInteger)
 
 
+class Card(Base):
+    __tablename__ = "card"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    account_id: Mapped[int] = mapped_column(ForeignKey("account.id"))
+    label: Mapped[str] = mapped_column(String(20))
+    balance: Mapped[int]
+    fence: Mapped[int] = mapped_column(BigInteger)
+
+
+class Person(Base):
+    __tablename__ = "person"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    password: Mapped[int]
+
+
+class Customer(Person):
+    __tablename__ = "customer"
+    person_ptr_id: Mapped[int] = mapped_column(ForeignKey("person.id"), primary_key=True)
+    balance: Mapped[int]
+    fence: Mapped[int] = mapped_column(BigInteger)
+
+
+class Member(Customer):
+    __tablename__ = "member"
+    customer_ptr_id = mapped_column(ForeignKey("customer.person_ptr_id"), primary_key=True)
+    points: Mapped[int]
+
+
+class Patron(Member):
+    __tablename__ = "patron"
+    member_ptr_id = mapped_column(ForeignKey("member.customer_ptr_id"), primary_key=True)
+
+
 class Seat(Base):
     __tablename__ = "seat"
     place = mapped_column(Integer, primary_key=True)
@@ -105,3 +138,14 @@ class Deferred(Unmanaged):
     id: Mapped[int] = mapped_column(primary_key=True)
     balance: Mapped[int] = mapped_column(deferred=True)
     fence: Mapped[int] = mapped_column(BigInteger)
+
+
+class AnyAccount(Unmanaged):
+    """Is loaded with an outer join to the table of its subclass."""
+
+    __table__ = Account.__table__
+    __mapper_args__ = {"with_polymorphic": "*"}
+
+
+class AnySavings(AnyAccount):
+    __table__ = Savings.__table__
