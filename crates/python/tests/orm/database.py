@@ -41,9 +41,9 @@ class Database:
     def fence(self, pk: int = 1) -> int:
         return self.run(f"SELECT fence FROM account WHERE id = {pk}")[0]
 
-    def is_unlocked(self) -> bool:
-        """Returns whether the first account could be written without waiting."""
-        probe = ["SELECT id FROM account WHERE id = 1 FOR UPDATE NOWAIT"]
+    def is_unlocked(self, rows: str = "account WHERE id = 1") -> bool:
+        """Returns whether the rows could be written without waiting."""
+        probe = [f"SELECT 1 FROM {rows} FOR UPDATE NOWAIT"]
         if self.kind == "sqlite":
             probe = ["PRAGMA busy_timeout = 0", "BEGIN IMMEDIATE"]
 
@@ -54,3 +54,7 @@ class Database:
             except sa.exc.OperationalError:
                 return False
         return True
+
+    def has_waiter(self) -> bool:
+        """Returns whether a statement on PostgreSQL is waiting for a lock."""
+        return bool(self.run("SELECT 1 FROM pg_locks WHERE NOT granted"))

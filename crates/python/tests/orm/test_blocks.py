@@ -16,7 +16,7 @@ from support import LONG_TTL
 
 from .database import Database
 from .holders import holder, refused, twins
-from .marks import POSTGRES, on
+from .marks import MARIADB, POSTGRES, on
 from .orms import Django, Orm
 
 
@@ -49,6 +49,18 @@ def test_row_is_locked_for_the_length_of_the_block(orm: Orm, db: Database, held:
     assert db.is_unlocked()
 
 
+@on(POSTGRES, MARIADB)
+def test_write_does_not_lock_a_row_that_it_refers_to(orm: Orm, db: Database, held: Guard) -> None:
+    db.run("INSERT INTO card VALUES (1, 1, 'Gold', 100, 0)")
+
+    with orm.fenced(held, orm.models.Card, 1) as card:
+        orm.debit(card)
+        orm.flush()
+
+        assert not db.is_unlocked("card")
+        assert db.is_unlocked("account")
+
+
 def test_loss_in_the_block_rolls_back(orm: Orm, db: Database) -> None:
     store = TestStore()
     with (
@@ -69,6 +81,23 @@ def test_only_the_first_block_costs_another_commit(orm: Orm, held: Guard) -> Non
             with orm.fenced_all(held, orm.models.Account, [1, "2"]) as (account, _):
                 orm.debit(account)
             assert commit.call_count == expected
+
+
+def test_block_locks_loads_and_checks_with_one_statement_each(
+    orm: Orm, db: Database, held: Guard
+) -> None:
+    orm.withdraw(held)
+    target, method = orm.statement_method()
+
+    with (
+        mock.patch.object(target, method, wraps=getattr(target, method)) as statement,
+        orm.fenced(held, orm.models.Account, 1),
+    ):
+        pass
+
+    # On SQLite, the block begins with a write, and Django sends BEGIN as a statement.
+    opening = 1 + isinstance(orm, Django) if db.kind == "sqlite" else 0
+    assert statement.call_count == opening + 3
 
 
 def test_token_whose_commit_got_no_reply_is_not_trusted(orm: Orm, db: Database) -> None:

@@ -12,6 +12,7 @@ import pytest
 from django.core.cache.backends.locmem import LocMemCache
 from django.core.handlers.base import BaseHandler
 from django.db import transaction
+from django.db.models.signals import pre_save
 
 from fencelock import Guard
 from fencelock.django import fenced
@@ -81,6 +82,13 @@ def test_copies_can_be_read_but_not_saved(held: Guard) -> None:
         assert copied.balance == 100
         with pytest.raises(RuntimeError, match="has ended"):
             copied.save()
+
+
+@on("sqlite")
+def test_signal_for_an_object_that_is_no_model_is_ignored() -> None:
+    replies = pre_save.send_robust(sender=object, instance=object())
+
+    assert [reply for _, reply in replies] == [None]
 
 
 def test_instance_can_be_saved_as_a_new_row(db: Database, held: Guard) -> None:

@@ -2,12 +2,13 @@
 
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
 
 from fencelock import Guard
-from support import LIMIT
+from support import LIMIT, eventually
 
 from .database import Database
 from .holders import holder, in_two_threads, race, refused, twins
@@ -67,17 +68,55 @@ def test_control_split_brain_loses_an_update(orm: Orm, db: Database) -> None:
     assert db.balance() == 99
 
 
+@pytest.fixture(params=["read committed", "repeatable read", "serializable"])
+def isolation(request: pytest.FixtureRequest, db: Database) -> Iterator[None]:
+    """Sets the level of PostgreSQL's new connections."""
+    db.run(f"ALTER DATABASE orm SET default_transaction_isolation = '{request.param}'")
+    yield
+    db.run("ALTER DATABASE orm RESET default_transaction_isolation")
+
+
 @on(POSTGRES)
-def test_split_brain_admits_one_holder_under_repeatable_read(orm: Orm, db: Database) -> None:
-    db.run("ALTER DATABASE orm SET default_transaction_isolation = 'repeatable read'")
-    try:
-        for _ in range(ROUNDS):
-            with crossing() as guards:
-                assert race(orm, guards, orm.models.Account, OPERATIONAL_ERRORS) == 1
-    finally:
-        db.run("ALTER DATABASE orm RESET default_transaction_isolation")
+@pytest.mark.usefixtures("isolation")
+@pytest.mark.parametrize("pair", [twins, crossing])
+def test_split_brain_admits_one_holder_at_each_isolation_level(
+    orm: Orm, db: Database, pair: Callable
+) -> None:
+    for _ in range(ROUNDS):
+        with pair() as guards:
+            assert race(orm, guards, orm.models.Account, OPERATIONAL_ERRORS) == 1
 
     assert db.balance() == 100 - ROUNDS
+
+
+@on(POSTGRES)
+@using("django", "sqlalchemy")
+@pytest.mark.usefixtures("isolation")
+def test_row_for_a_name_protects_other_rows_at_each_isolation_level(orm: Orm, db: Database) -> None:
+    """The first holder has read the balance when the second arrives, and writes no fenced row."""
+    db.run("INSERT INTO tag VALUES ('job', 0)")
+
+    def withdraw(own: Orm, after_read: Callable[[], object]) -> None:
+        with holder() as held, own.fenced(held, own.models.Tag, "job"):
+            account = own.get(own.models.Account, 1)
+            after_read()
+            own.debit(account)
+
+    def second() -> None:
+        with orm.another() as own:
+            withdraw(own, lambda: None)
+
+    with ThreadPoolExecutor(1) as pool:
+        arrivals = []
+
+        def let_second_arrive() -> None:
+            arrivals.append(pool.submit(second))
+            eventually(lambda: arrivals[0].done() or db.has_waiter())
+
+        withdraw(orm, let_second_arrive)
+
+    arrivals[0].result()
+    assert db.balance() == 98
 
 
 @using("django", "sqlalchemy")

@@ -2,7 +2,7 @@
 
 import copy
 import pickle
-from contextlib import closing
+from contextlib import AbstractContextManager, closing, nullcontext
 
 import pytest
 import sqlalchemy as sa
@@ -14,7 +14,7 @@ from fencelock.testing import TestStore
 
 from .database import Database
 from .holders import holder
-from .marks import on, using
+from .marks import MARIADB, on, using
 from .orms import Orm
 from .sqlalchemy_models import Account, Page
 
@@ -29,6 +29,49 @@ def test_row_in_the_session_is_reloaded(orm: Orm, db: Database, held: Guard) -> 
 
     orm.withdraw(held)
     assert cached.balance == db.balance() == 199
+
+
+@both
+@pytest.mark.filterwarnings("ignore:Dialect sqlite.* updated rowcount")  # From SQLAlchemy 2.0.0.
+def test_older_version_in_the_session_is_reloaded(orm: Orm, db: Database, held: Guard) -> None:
+    db.run("INSERT INTO page (id, kind, version, fence) VALUES (1, 'page', 1, 0)")
+    cached = orm.get(Page, 1)
+    orm.commit()
+    db.run("UPDATE page SET title = 'Their', version = 2")
+
+    with orm.fenced(held, Page, 1) as page:
+        page.title += " page"
+
+    assert (cached.title, cached.version) == ("Their page", 3)
+
+
+@on(MARIADB)
+@using("sqlalchemy")
+@pytest.mark.parametrize(
+    ("level", "outcome"),
+    [
+        ("READ COMMITTED", nullcontext()),
+        ("REPEATABLE READ", pytest.raises(sa.exc.OperationalError, match="1020")),
+    ],
+    ids=["advice", "control"],
+)
+def test_snapshot_isolation_needs_read_committed(
+    orm: Orm, db: Database, held: Guard, level: str, outcome: AbstractContextManager
+) -> None:
+    # This is the default from MariaDB 11.6.
+    options = {"init_command": "SET innodb_snapshot_isolation = ON"}
+    engine = sa.create_engine(db.url, connect_args=options, isolation_level=level)
+    orm.engine = orm.session.bind = engine
+
+    def commit_previous_block(*_: object, **__: object) -> None:
+        db.run("UPDATE account SET balance = 200")
+
+    engine.connect().close()
+    sa.event.listen(engine, "after_execute", commit_previous_block, once=True)
+
+    with outcome:
+        orm.withdraw(held)
+        assert db.balance() == 199
 
 
 @both

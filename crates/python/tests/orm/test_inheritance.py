@@ -1,0 +1,104 @@
+"""Rows that span several tables. `Customer` has the fence, a parent and two descendants."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from fencelock import Guard
+from support import eventually
+
+from .database import Database
+from .holders import in_two_threads
+from .marks import MARIADB, POSTGRES, on, using
+from .orms import Orm
+
+TABLES = ["person", "customer", "member", "patron"]
+
+
+@pytest.fixture(autouse=True)
+def patron(db: Database) -> None:
+    db.run("INSERT INTO person VALUES (1, 0)")
+    db.run("INSERT INTO customer VALUES (1, 100, 0)")
+    db.run("INSERT INTO member VALUES (1, 0)")
+    db.run("INSERT INTO patron VALUES (1)")
+
+
+def locked_tables(db: Database) -> list[str]:
+    return [table for table in TABLES if not db.is_unlocked(table)]
+
+
+@on(POSTGRES, MARIADB)
+@pytest.mark.parametrize(("model", "depth"), [("Customer", 2), ("Member", 3), ("Patron", 4)])
+def test_block_locks_exactly_the_tables_of_its_model(
+    orm: Orm, db: Database, held: Guard, model: str, depth: int
+) -> None:
+    with orm.fenced(held, getattr(orm.models, model), 1):
+        assert locked_tables(db) == TABLES[:depth]
+
+
+@on(POSTGRES, MARIADB)
+@using("django")
+def test_proxy_locks_the_tables_of_its_model(orm: Orm, db: Database, held: Guard) -> None:
+    with orm.fenced(held, orm.models.CustomerProxy, 1):
+        assert locked_tables(db) == ["person", "customer"]
+
+
+@on(POSTGRES, MARIADB)
+@using("django")
+def test_subclass_that_the_manager_returns_is_locked(orm: Orm, db: Database, held: Guard) -> None:
+    with orm.fenced(held, orm.models.AnyAccount, 1) as account:
+        assert isinstance(account, orm.models.Savings)
+        assert not db.is_unlocked("savings WHERE account_ptr_id = 1")
+
+
+def test_polymorphic_model_can_be_fenced(orm: Orm, db: Database, held: Guard) -> None:
+    with orm.fenced(held, orm.models.AnyAccount, 1) as account:
+        orm.debit(account)
+
+    assert db.balance() == 99
+
+
+@on(POSTGRES)
+@pytest.mark.parametrize(("table", "column"), [("person", "password"), ("member", "points")])
+def test_change_to_another_table_during_the_block_survives(
+    orm: Orm, db: Database, held: Guard, table: str, column: str
+) -> None:
+    with ThreadPoolExecutor(1) as pool, orm.fenced(held, orm.models.Patron, 1) as patron:
+        change = pool.submit(db.run, f"UPDATE {table} SET {column} = 7")
+        eventually(lambda: change.done() or db.has_waiter())
+        orm.debit(patron)
+
+    assert db.run(f"SELECT {column} FROM {table}") == [7]
+    assert db.run("SELECT balance FROM customer") == [99]
+
+
+@on(POSTGRES)
+def test_block_reads_the_change_that_it_waited_for(orm: Orm, db: Database, held: Guard) -> None:
+    def withdraw() -> None:
+        with orm.another() as own, own.fenced(held, own.models.Customer, 1) as customer:
+            own.debit(customer)
+
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
+        connection.exec_driver_sql("UPDATE person SET password = 7")
+        block = pool.submit(withdraw)
+        eventually(lambda: block.done() or db.has_waiter())
+
+    block.result()
+    assert db.run("SELECT password FROM person") == [7]
+
+
+@using("django", "sqlalchemy")
+def test_blocks_on_a_parent_and_its_descendant_do_not_deadlock(
+    orm: Orm, db: Database, held: Guard
+) -> None:
+    def withdraw(own: Orm, number: int) -> None:
+        model = own.models.Customer if number == 1 else own.models.Patron
+        for _ in range(20):
+            with own.fenced(held, model, 1) as customer:
+                own.debit(customer)
+
+    with orm.fenced(held, orm.models.Customer, 1):
+        pass  # Only a guard's later blocks may overlap.
+    in_two_threads(orm, withdraw)
+
+    assert db.run("SELECT balance FROM customer") == [60]

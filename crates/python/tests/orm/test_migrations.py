@@ -1,0 +1,106 @@
+"""Each declaration of `fence` that we advise can be added to a table that is in use."""
+
+import re
+from collections.abc import Iterator
+
+import pytest
+import sqlalchemy as sa
+from alembic.autogenerate import produce_migrations
+from alembic.migration import MigrationContext
+from alembic.operations import Operations
+from django.db import migrations, models
+from django.db.migrations.state import ProjectState
+from sqlalchemy.orm import Mapped, declarative_base, mapped_column
+
+import fencelock.django
+import fencelock.sqlalchemy
+from examples import ROOT
+from fencelock import Guard
+
+from .database import Database
+from .holders import holder
+from .orms import Django, Orm
+
+DECLARATIONS = {
+    "django": r"fence = models\.\w+\(.*?\)",
+    "sqlalchemy": r"fence(?:: Mapped\[int\] = mapped_column| = Column)\(.*?\)",
+}
+
+
+@pytest.fixture(autouse=True)
+def live_table(db: Database) -> Iterator[None]:
+    db.run("CREATE TABLE ledger (id integer NOT NULL PRIMARY KEY)")
+    db.run("INSERT INTO ledger VALUES (1)")
+    yield
+    db.run("DROP TABLE ledger")
+
+
+def advice(orm: Orm, held: Guard, source: str) -> str:
+    if source == "docstring":
+        return fencelock.django.fenced.__doc__ + fencelock.sqlalchemy.fenced.__doc__
+
+    if source in ("Entry", "Narrow"):
+        with pytest.raises(TypeError) as error:
+            orm.fenced(held, getattr(orm.models, source), 1)
+        return str(error.value)
+
+    return "".join((ROOT / page).read_text() for page in ("README.md", source))
+
+
+def migrate_with_django(orm: Django, declaration: str) -> type:
+    scope = {"models": models}
+    exec(declaration, scope)
+
+    state = ProjectState()
+    key = ("id", models.IntegerField(primary_key=True))
+    migrations.CreateModel("Ledger", [key], {"db_table": "ledger"}).state_forwards("shop", state)
+
+    migration = migrations.Migration("add_fence", "shop")
+    migration.operations = [migrations.AddField("Ledger", "fence", scope["fence"])]
+    with orm.connection.schema_editor() as editor:
+        return migration.apply(state, editor).apps.get_model("shop", "Ledger")
+
+
+def migrate_with_alembic(db: Database, declaration: str) -> type:
+    body = ["__tablename__ = 'ledger'", "id = Column(Integer, primary_key=True)", declaration]
+    scope = {**vars(sa), "Base": declarative_base(), "Mapped": Mapped}
+    scope["mapped_column"] = mapped_column
+    exec(f"class Ledger(Base): {'; '.join(body)}", scope)
+
+    def is_ledger(name: str | None, kind: str, _parents: object) -> bool:
+        return kind != "table" or name == "ledger"
+
+    with db.engine.begin() as connection:
+        context = MigrationContext.configure(connection, opts={"include_name": is_ledger})
+        [change] = produce_migrations(context, scope["Base"].metadata).upgrade_ops.ops
+        [add_column] = change.ops
+        Operations(context).invoke(add_column)
+    return scope["Ledger"]
+
+
+@pytest.mark.parametrize("orm", DECLARATIONS, indirect=True)
+@pytest.mark.parametrize(
+    "source",
+    ["docs/guide/python-orm.md", "docstring", "Entry", "Narrow"],
+    ids=["manual", "docstring", "missing-column", "narrow-column"],
+)
+def test_old_code_can_insert_after_the_migration(
+    orm: Orm, db: Database, held: Guard, source: str
+) -> None:
+    kind = "django" if isinstance(orm, Django) else "sqlalchemy"
+    declarations = set(re.findall(DECLARATIONS[kind], advice(orm, held, source)))
+    assert declarations
+
+    for declaration in declarations:
+        if kind == "django":
+            model = migrate_with_django(orm, declaration)
+        else:
+            model = migrate_with_alembic(db, declaration)
+        db.run("INSERT INTO ledger (id) VALUES (2)")
+
+        assert db.run("SELECT fence FROM ledger") == [0, 0], declaration
+        with holder() as newer, orm.fenced_all(newer, model, [1, 2]) as rows:
+            assert [row.fence for row in rows] == [newer.fencing_token] * 2
+
+        db.run("DELETE FROM ledger WHERE id = 2")
+        db.run("ALTER TABLE ledger DROP COLUMN fence")
