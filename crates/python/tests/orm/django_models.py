@@ -89,6 +89,18 @@ class Patron(Member):
         db_table = "patron"
 
 
+class Address(models.Model):
+    number = models.IntegerField(primary_key=True)
+
+    class Meta:
+        db_table = "address"
+
+
+class Resident(Customer, Address):
+    class Meta:
+        db_table = "resident"
+
+
 class CustomerProxy(Customer):
     class Meta:
         proxy = True

@@ -2,7 +2,7 @@
 
 import uuid
 
-from sqlalchemy import BigInteger, ForeignKey, Integer, String, TypeDecorator
+from sqlalchemy import BigInteger, Column, ForeignKey, Integer, String, Table, TypeDecorator
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 CASELESS = (
@@ -78,6 +78,15 @@ class Patron(Member):
     member_ptr_id = mapped_column(ForeignKey("member.customer_ptr_id"), primary_key=True)
 
 
+Table("address", Base.metadata, Column("number", Integer, primary_key=True))
+Table(
+    "resident",
+    Base.metadata,
+    Column("customer_ptr_id", Integer, primary_key=True),
+    Column("address_ptr_id", Integer),
+)
+
+
 class Seat(Base):
     __tablename__ = "seat"
     place = mapped_column(Integer, primary_key=True)
@@ -149,3 +158,10 @@ class AnyAccount(Unmanaged):
 
 class AnySavings(AnyAccount):
     __table__ = Savings.__table__
+
+
+class AccountInSubquery(Unmanaged):
+    """Is loaded from a subquery, as the models of concrete inheritance are."""
+
+    __table__ = Account.__table__
+    __mapper_args__ = {"with_polymorphic": ("*", __table__.select().subquery())}

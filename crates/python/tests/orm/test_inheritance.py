@@ -8,7 +8,7 @@ from fencelock import Guard
 from support import eventually
 
 from .database import Database
-from .holders import in_two_threads
+from .holders import in_two_threads, refused
 from .marks import MARIADB, POSTGRES, on, using
 from .orms import Orm
 
@@ -59,6 +59,19 @@ def test_polymorphic_model_can_be_fenced(orm: Orm, db: Database, held: Guard) ->
 
 
 @on(POSTGRES)
+@using("sqlalchemy")
+def test_model_that_is_loaded_from_a_subquery_can_be_fenced(
+    orm: Orm, db: Database, held: Guard
+) -> None:
+    orm.withdraw(held)
+
+    with orm.fenced(held, orm.models.AccountInSubquery, 1) as account:
+        orm.debit(account)
+
+    assert db.balance() == 98
+
+
+@on(POSTGRES)
 @pytest.mark.parametrize(("table", "column"), [("person", "password"), ("member", "points")])
 def test_change_to_another_table_during_the_block_survives(
     orm: Orm, db: Database, held: Guard, table: str, column: str
@@ -85,6 +98,57 @@ def test_block_reads_the_change_that_it_waited_for(orm: Orm, db: Database, held:
 
     block.result()
     assert db.run("SELECT password FROM person") == [7]
+
+
+@on(POSTGRES)
+@using("django")
+@pytest.mark.parametrize("order", [TABLES, TABLES[::-1]], ids=["save", "select_for_update"])
+def test_block_does_not_deadlock_with_a_writer_of_every_table(
+    orm: Orm, db: Database, held: Guard, order: list[str]
+) -> None:
+    def withdraw() -> None:
+        with orm.another() as own, own.fenced(held, own.models.Patron, 1) as patron:
+            own.debit(patron)
+
+    with orm.fenced(held, orm.models.Patron, 1):
+        pass  # The token is stored first, so that only the block meets the writer.
+
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
+        connection.exec_driver_sql(f"SELECT 1 FROM {order[0]} FOR UPDATE")
+        block = pool.submit(withdraw)
+        eventually(db.has_waiter)
+
+        for table in order[1:]:
+            connection.exec_driver_sql(f"SELECT 1 FROM {table} FOR UPDATE")
+
+    block.result()
+    assert db.run("SELECT balance FROM customer") == [99]
+
+
+@on(POSTGRES)
+def test_outdated_holder_is_refused_without_waiting(orm: Orm, db: Database, held: Guard) -> None:
+    with orm.fenced(held, orm.models.Patron, 1):
+        pass
+
+    db.run("UPDATE customer SET fence = fence + 1")
+
+    with db.engine.begin() as connection:
+        connection.exec_driver_sql("SELECT 1 FROM person, customer FOR UPDATE")
+
+        with refused(), orm.fenced(held, orm.models.Patron, 1):
+            pytest.fail("the block ran")
+
+
+@on(POSTGRES, MARIADB)
+@using("django")
+def test_second_parent_with_its_own_key_is_locked(orm: Orm, db: Database, held: Guard) -> None:
+    db.run("INSERT INTO address VALUES (8), (9)")
+    db.run("INSERT INTO resident VALUES (1, 9)")
+
+    with orm.fenced(held, orm.models.Resident, 1):
+        assert locked_tables(db) == ["person", "customer"]
+        assert not db.is_unlocked("address WHERE number = 9")
+        assert db.is_unlocked("address WHERE number = 8")
 
 
 @using("django", "sqlalchemy")

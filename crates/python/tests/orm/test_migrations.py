@@ -19,6 +19,7 @@ from fencelock import Guard
 
 from .database import Database
 from .holders import holder
+from .marks import on, using
 from .orms import Django, Orm
 
 DECLARATIONS = {
@@ -61,21 +62,26 @@ def migrate_with_django(orm: Django, declaration: str) -> type:
         return migration.apply(state, editor).apps.get_model("shop", "Ledger")
 
 
-def migrate_with_alembic(db: Database, declaration: str) -> type:
+def declare_with_sqlalchemy(declaration: str) -> type:
     body = ["__tablename__ = 'ledger'", "id = Column(Integer, primary_key=True)", declaration]
     scope = {**vars(sa), "Base": declarative_base(), "Mapped": Mapped}
     scope["mapped_column"] = mapped_column
     exec(f"class Ledger(Base): {'; '.join(body)}", scope)
+    return scope["Ledger"]
+
+
+def migrate_with_alembic(db: Database, declaration: str) -> type:
+    model = declare_with_sqlalchemy(declaration)
 
     def is_ledger(name: str | None, kind: str, _parents: object) -> bool:
         return kind != "table" or name == "ledger"
 
     with db.engine.begin() as connection:
         context = MigrationContext.configure(connection, opts={"include_name": is_ledger})
-        [change] = produce_migrations(context, scope["Base"].metadata).upgrade_ops.ops
+        [change] = produce_migrations(context, model.metadata).upgrade_ops.ops
         [add_column] = change.ops
         Operations(context).invoke(add_column)
-    return scope["Ledger"]
+    return model
 
 
 @pytest.mark.parametrize("orm", DECLARATIONS, indirect=True)
@@ -104,3 +110,19 @@ def test_old_code_can_insert_after_the_migration(
 
         db.run("DELETE FROM ledger WHERE id = 2")
         db.run("ALTER TABLE ledger DROP COLUMN fence")
+
+
+@on("sqlite")
+@using("sqlalchemy")
+def test_declaration_suits_an_existing_column_without_a_default(
+    orm: Orm, db: Database, held: Guard
+) -> None:
+    """Alembic ignores a change of the server's default, unless it is told to compare those."""
+    db.run("DROP TABLE ledger")
+    db.run("CREATE TABLE ledger (id integer PRIMARY KEY, fence bigint NOT NULL)")
+    [declaration] = re.findall(DECLARATIONS["sqlalchemy"], advice(orm, held, "Narrow"))
+
+    orm.session.add(declare_with_sqlalchemy(declaration)(id=1))
+    orm.commit()
+
+    assert db.run("SELECT fence FROM ledger") == [0]

@@ -69,22 +69,26 @@ def test_control_split_brain_loses_an_update(orm: Orm, db: Database) -> None:
 
 
 @pytest.fixture(params=["read committed", "repeatable read", "serializable"])
-def isolation(request: pytest.FixtureRequest, db: Database) -> Iterator[None]:
-    """Sets the level of PostgreSQL's new connections."""
+def isolation(request: pytest.FixtureRequest, db: Database) -> Iterator[str]:
+    """Sets the level of PostgreSQL's new connections. An `Orm` connects when it is first used."""
     db.run(f"ALTER DATABASE orm SET default_transaction_isolation = '{request.param}'")
-    yield
+    yield request.param
     db.run("ALTER DATABASE orm RESET default_transaction_isolation")
 
 
 @on(POSTGRES)
-@pytest.mark.usefixtures("isolation")
 @pytest.mark.parametrize("pair", [twins, crossing])
 def test_split_brain_admits_one_holder_at_each_isolation_level(
-    orm: Orm, db: Database, pair: Callable
+    orm: Orm, db: Database, isolation: str, pair: Callable
 ) -> None:
+    # This statement fails at any other level.
+    orm.execute(f"SELECT 1 / (current_setting('transaction_isolation') = '{isolation}')::int")
+    orm.commit()
+    conflicts = () if isolation == "read committed" else OPERATIONAL_ERRORS
+
     for _ in range(ROUNDS):
         with pair() as guards:
-            assert race(orm, guards, orm.models.Account, OPERATIONAL_ERRORS) == 1
+            assert race(orm, guards, orm.models.Account, conflicts) == 1
 
     assert db.balance() == 100 - ROUNDS
 

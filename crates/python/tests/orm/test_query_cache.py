@@ -49,6 +49,17 @@ def test_block_reads_the_database(orm: Orm, db: Database, held: Guard) -> None:
     assert db.balance() == 199
 
 
+def test_subclass_that_a_manager_reads_from_the_cache_is_reloaded(
+    orm: Orm, db: Database, held: Guard
+) -> None:
+    with orm.fenced(held, orm.models.AnyAccount, 1):
+        pass
+    db.run("UPDATE account SET balance = 200")
+
+    with orm.fenced(held, orm.models.AnyAccount, 1) as savings:
+        assert savings.balance == 200
+
+
 def test_newer_token_refuses_the_block(orm: Orm, db: Database, held: Guard) -> None:
     db.run("UPDATE account SET fence = fence + 1")
 

@@ -12,7 +12,7 @@ import django.contrib.admin
 import pytest
 import sqlalchemy as sa
 from django.db import models
-from django.test.utils import isolate_apps
+from django.test.utils import isolate_apps, override_settings
 from sqlalchemy.orm import Mapped, declarative_base, mapped_column
 
 from examples import example_with, insert_line, replace_once, without_fencing
@@ -62,7 +62,7 @@ def shop(orm: Orm, db: Database) -> Iterator[Scope]:
         scope["Base"].metadata.create_all(db.engine)
         names = scope["LockName"].__tablename__
 
-    yield {"LockName": scope["LockName"], "Payment": scope["Payment"]}
+    yield {"LockName": scope["LockName"], "Payment": scope["Payment"], "Wallet": orm.models.Account}
 
     db.run(f"DROP TABLE {names}")
     db.run("DROP TABLE payment")
@@ -73,10 +73,10 @@ def webhook(orm: Orm, url: str) -> str:
     parameter = "event," if isinstance(orm, Django) else "db:"
     source = example_with(f"def store_payment({parameter}")
 
-    source = re.sub(r"from \S+ import LockName, Payment\n", "", source)
+    source = re.sub(r"from \S+ import LockName, Payment, Wallet\n", "", source)
     source = replace_once(source, "redis://localhost/", url)
     source = replace_once(source, "ttl=10, wait=5, max_hold=30", f"ttl={LONG_TTL}, wait={LIMIT}")
-    return insert_line(source, "amount=amount", "after_read()")
+    return insert_line(source, r"wallet\.balance \+=", "after_read()")
 
 
 def deliver(orm: Orm, source: str, event: str, **names: object) -> None:
@@ -86,7 +86,7 @@ def deliver(orm: Orm, source: str, event: str, **names: object) -> None:
 
     session = [] if isinstance(orm, Django) else [orm.session]
     with closing(scope["locks"]):
-        scope["store_payment"](*session, event, 30)
+        scope["store_payment"](*session, event, 1, 30)
 
 
 @using("django", "sqlalchemy")
@@ -100,15 +100,24 @@ def test_simultaneous_deliveries_are_stored_once(
         in_two_threads(orm, lambda own, _, event=event: deliver(own, source, event, **shop))
 
     assert db.run("SELECT event FROM payment ORDER BY event") == events
+    assert db.balance() == 190
 
 
 @on(POSTGRES, MARIADB)  # On SQLite, the control's own transaction would keep the repeat out.
 @using("django", "sqlalchemy")
 @pytest.mark.parametrize(
-    ("is_fenced", "stored"), [(True, 1), (False, 2)], ids=["recipe", "control"]
+    ("is_fenced", "second_event", "payments", "balance"),
+    [(True, "a", 1, 130), (False, "a", 2, 130), (True, "b", 2, 160), (False, "b", 2, 130)],
+    ids=["repeat", "repeat-control", "another-payment", "another-payment-control"],
 )
-def test_split_brain_stores_a_payment_twice_unless_fenced(
-    orm: Orm, db: Database, shop: Scope, is_fenced: bool, stored: int
+def test_split_brain_repeats_or_loses_a_payment_unless_fenced(
+    orm: Orm,
+    db: Database,
+    shop: Scope,
+    is_fenced: bool,
+    second_event: str,
+    payments: int,
+    balance: int,
 ) -> None:
     source = webhook(orm, "memory:")  # Each client has its own store, so it excludes nobody.
     if not is_fenced:
@@ -116,7 +125,7 @@ def test_split_brain_stores_a_payment_twice_unless_fenced(
 
     def deliver_again() -> None:
         with orm.another() as own:
-            deliver(own, source, "a", **shop)
+            deliver(own, source, second_event, **shop)
 
     with ThreadPoolExecutor(1) as pool:
         repeats = []
@@ -129,7 +138,37 @@ def test_split_brain_stores_a_payment_twice_unless_fenced(
         deliver(orm, source, "a", after_read=pause, **shop)
 
     repeats[0].result()
-    assert db.run("SELECT count(*) FROM payment") == [stored]
+    assert db.run("SELECT count(*) FROM payment") == [payments]
+    assert db.balance() == balance
+
+
+@on("sqlite")
+@using("sqlalchemy")
+@pytest.mark.parametrize(("call", "balance"), [("db.expire_all()", 230), ("pass", 130)])
+def test_row_in_the_session_is_stale_unless_it_is_expired(
+    orm: Orm, db: Database, shop: Scope, call: str, balance: int
+) -> None:
+    source = replace_once(webhook(orm, "memory:"), "db.expire_all()", call)
+    _cached = orm.get(orm.models.Account, 1)
+    orm.commit()
+    db.run("UPDATE account SET balance = 200")
+
+    deliver(orm, source, "a", **shop)
+
+    assert db.balance() == balance
+
+
+@on("sqlite")
+@using("django")
+def test_recipe_reads_nothing_from_a_replica(orm: Orm, db: Database, shop: Scope) -> None:
+    router = mock.Mock(spec=["db_for_read", "db_for_write"])
+    router.db_for_read.return_value = "a replica that does not exist"
+    router.db_for_write.return_value = "default"
+
+    with override_settings(DATABASE_ROUTERS=[router]):
+        deliver(orm, webhook(orm, "memory:"), "a", **shop)
+
+    assert db.balance() == 130
 
 
 @on("sqlite")

@@ -3,6 +3,7 @@
 import copy
 import pickle
 from contextlib import AbstractContextManager, closing, nullcontext
+from unittest import mock
 
 import pytest
 import sqlalchemy as sa
@@ -43,6 +44,13 @@ def test_older_version_in_the_session_is_reloaded(orm: Orm, db: Database, held: 
         page.title += " page"
 
     assert (cached.title, cached.version) == ("Their page", 3)
+
+
+@on("sqlite")
+@using("sqlalchemy")
+def test_row_that_the_sessions_own_get_hides_is_missing(orm: Orm, held: Guard) -> None:
+    with mock.patch.object(orm.session, "get", return_value=None), pytest.raises(orm.missing):
+        orm.withdraw(held)
 
 
 @on(MARIADB)
