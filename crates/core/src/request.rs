@@ -93,7 +93,7 @@ pub struct AcquireRequest {
     pub proposed: Option<FencingToken>,
     /// The time on the store's lease clock after which the request must not be executed.
     pub deadline: Option<StoreTime>,
-    /// The number of extra fencing tokens to reserve for local hand-offs under this lease. At most
+    /// The number of extra fencing tokens to reserve for local passes under this lease. At most
     /// [`AcquireRequest::MAX_RESERVE`], and only for a single name.
     pub reserve: u32,
     /// The address for the caller's wakeups.

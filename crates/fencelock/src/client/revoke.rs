@@ -103,7 +103,7 @@ fn is_over(requested: &HolderView, seen: &HolderView) -> bool {
     }
 }
 
-/// Compares tokens if possible, because a local hand-off changes the fencing token but keeps the
+/// Compares tokens if possible, because a local pass changes the fencing token but keeps the
 /// revoked lease.
 fn is_same_lease(requested: &HolderView, seen: &HolderView) -> bool {
     match (&requested.token_hash, &seen.token_hash) {

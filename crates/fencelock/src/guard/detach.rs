@@ -26,7 +26,7 @@ pub(crate) async fn detach(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Res
     }
 
     let ttl = cell.cut(cell.ttl());
-    // The store may execute the request whatever happens here, so stop local hand-offs.
+    // The store may execute the request whatever happens here, so stop local passes.
     cell.local.end_passing();
     // A renewal after the exchange would report a false loss.
     cell.stop_renewing();

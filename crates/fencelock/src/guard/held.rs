@@ -25,7 +25,7 @@ impl Held {
         Self { context, cell, tenure }
     }
 
-    /// Returns `true` after a local hand-off, which counts as a release.
+    /// Returns `true` after a local pass, which counts as a release.
     fn is_passed_on(&self) -> bool {
         !self.cell.is_current(&self.tenure)
     }
@@ -89,7 +89,7 @@ impl Held {
     /// Returns the state of the lease.
     #[must_use]
     pub fn state(&self) -> LeaseState {
-        // Read the lease first, because after a hand-off its state is the next holder's.
+        // Read the lease first, because after a local pass its state is the next holder's.
         let state = self.cell.state();
         if self.is_passed_on() { LeaseState::Released } else { state }
     }

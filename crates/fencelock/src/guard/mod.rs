@@ -89,7 +89,7 @@ impl Guard {
         Ok(guard)
     }
 
-    /// Creates the guard for a local hand-off. The lease is already registered.
+    /// Creates the guard for a local pass. The lease is already registered.
     pub(crate) fn passed(context: Arc<Context>, cell: Arc<LeaseCell>, tenure: Tenure) -> Self {
         Self { context, cell, tenure }
     }
@@ -557,7 +557,7 @@ impl Drop for Guard {
             return;
         }
 
-        // After a local hand-off, the lease belongs to the next guard.
+        // After a local pass, the lease belongs to the next guard.
         if self.cell.is_current(&self.tenure) {
             release::release_in_background(self);
         }

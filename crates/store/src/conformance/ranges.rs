@@ -1,4 +1,4 @@
-//! Cases for the ranges of fencing tokens reserved for local hand-offs.
+//! Cases for the ranges of fencing tokens reserved for local passes.
 
 use fencelock_core::{AcquireRequest, FencingToken, Grant, Names, Released, RenewRequest, Renewed};
 
