@@ -7,24 +7,26 @@ use clap::{Arg, Command};
 use crate::base::exit;
 use crate::settings::Key;
 
-/// The headings of the commands that acquire a lock, with the options under each.
-const HEADINGS: [(&str, &str); 4] = [
+/// The headings of the commands that acquire a lock, with the options under each. The usual options
+/// have none, so they come first.
+const HEADINGS: [(&str, &str); 5] = [
     (
         "Lock",
-        "cron ttl min-hold max-hold floor allow-unfenced shared exclusive permits limit meta label \
-         chosen-token raw-meta",
+        "min-hold floor allow-unfenced shared exclusive permits limit meta label chosen-token \
+         raw-meta name-hex",
     ),
-    ("Waiting", "wait no-wait conflict-exit-code foreign-exit-code connect-timeout claim"),
+    ("Waiting", "conflict-exit-code foreign-exit-code connect-timeout claim"),
     (
         "Running the command",
-        "command restart on-lost grace kill forward-to export-token health-cmd health-interval \
+        "restart on-lost grace kill forward-to export-token health-cmd health-interval \
          health-timeout health-retries health-start-period",
     ),
     (
         "Store",
-        "store store-password-file store-password-command dialect key-prefix max-ttl distributed \
-         config no-config",
+        "store-password-file store-password-command dialect key-prefix max-ttl distributed config \
+         no-config",
     ),
+    ("Output", "report json quiet verbose"),
 ];
 
 /// Lays out the help for a terminal: examples follow the summary, and long lists get headings.
@@ -80,15 +82,8 @@ release it; send a signal to fencelock or to the command.
 
 When the command exits, processes left in its process group get --grace to
 finish under the lock. They then receive TERM, and KILL after another --grace.
-A daemon that left the group (setsid) keeps running without the lock, whatever
-the exit code. When fencelock stops the command on Linux, it also stops
-descendants outside the group, if it may signal them.
-
-A stop signal, a revocation, a loss or --max-hold ends the wait for the group
-early, and Ctrl-Z is ignored. The exit code is still the command's, except for
-79 after a loss and 130 after a Ctrl-C during that wait. After exit code 0, a
-first TERM or a revocation without --kill spares daemons. A loss, --max-hold,
-Ctrl-C or a second TERM stops them too.
+A daemon that left the group (setsid) keeps running without the lock. See
+\"Signals\" in docs/reference/commands.md for the cases in which it is stopped.
 "
     ))
 }

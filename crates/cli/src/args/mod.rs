@@ -169,16 +169,6 @@ pub(crate) struct Run {
     /// Under --on-lost ignore, this no longer applies once the lock is lost.
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) max_hold: Option<String>,
-    /// Write the outcome to FILE as JSON
-    ///
-    /// FILE is replaced atomically when fencelock exits. The outcome is `ran`, `skipped`, `lost` or
-    /// `unavailable`, with the exit code, the wait and hold times, and the fencing token.
-    ///
-    /// FILE must be a regular file or absent, in a writable directory. For anything else, including
-    /// a symbolic link and `-`, the exit code is 64 and the lock is not taken. If the final write
-    /// fails, fencelock prints an error and keeps its exit code.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) report: Option<PathBuf>,
     /// On revoke, follow TERM with KILL
     #[arg(long)]
     pub(crate) kill: bool,
@@ -196,6 +186,16 @@ pub(crate) struct Run {
     pub(crate) name: NameArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
+    /// Write the outcome to FILE as JSON
+    ///
+    /// FILE is replaced atomically when fencelock exits. The outcome is `ran`, `skipped`, `lost` or
+    /// `unavailable`, with the exit code, the wait and hold times, and the fencing token.
+    ///
+    /// FILE must be a regular file or absent, in a writable directory. For anything else, including
+    /// a symbolic link and `-`, the exit code is 64 and the lock is not taken. If the final write
+    /// fails, fencelock prints an error and keeps its exit code.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) report: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
