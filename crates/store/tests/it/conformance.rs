@@ -96,12 +96,12 @@ mod running_clock {
     conformance_suite!(Running, lacks: []);
 }
 
-/// Checks that the form without `lacks`, which released versions document, keeps working.
-mod without_lacks {
-    use super::*;
-
+/// Checks that the form without `lacks`, which released versions document, still compiles. Its
+/// tests would repeat those above, and the test harness does not find them inside a constant.
+#[allow(dead_code, unnameable_test_items)]
+const _: () = {
     conformance_suite!(Memory);
-}
+};
 
 #[test]
 fn suite_lists_every_case() {
