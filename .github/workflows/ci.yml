@@ -53,7 +53,7 @@ jobs:
       # A saved cache never changes, so its key covers the files that decide what ~/.cache/fencelock holds.
       - uses: Swatinem/rust-cache@v2
         with:
-          key: ${{ matrix.group }}-${{ hashFiles('testing/api-check', 'testing/released', 'crates/python/tests/requirements.txt') }}
+          key: ${{ matrix.group }}-${{ hashFiles('testing/api-check', 'testing/released', 'crates/python/tests/requirements*.txt') }}
           cache-directories: ~/.cache/fencelock
           save-if: ${{ github.ref == 'refs/heads/main' }}
       # GitHub sets CI=true, under which the tests need root and user namespaces. Some run as other users.

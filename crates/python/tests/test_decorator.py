@@ -346,6 +346,7 @@ def test_name_must_be_the_same_in_every_process(locks: Client, wrap: Callable) -
         assert call(stable) == "ran"
 
 
+@pytest.mark.needs_extended
 def test_type_checker_sees_the_signature(tmp_path: Path) -> None:
     source = """
 import fencelock
@@ -367,6 +368,7 @@ async def main() -> None:
     assert "Success" in run([sys.executable, "-m", "mypy", "--strict", "-c", source], cwd=tmp_path)
 
 
+@pytest.mark.needs_extended
 @pytest.mark.parametrize("if_busy", ["wait", "raise", "skip"])
 def test_type_checker_sees_each_if_busy(tmp_path: Path, if_busy: str) -> None:
     result = "int | None" if if_busy == "skip" else "int"

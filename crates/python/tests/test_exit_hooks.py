@@ -53,6 +53,7 @@ def test_dropping_a_client_in_a_hook_still_waits_for_its_releases(name: str) -> 
     assert seconds > 0.2
 
 
+@pytest.mark.needs_extended
 @pytest.mark.needs_uwsgi
 @pytest.mark.parametrize("options", [[], ["--lazy-apps"]], ids=["preloaded", "lazy"])
 @pytest.mark.parametrize("url", ["redis"], indirect=True)

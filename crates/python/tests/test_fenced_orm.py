@@ -30,6 +30,8 @@ from examples import (
 from servers import Redis, postgres_server, redis_server, split_brain
 from support import LIMIT, LONG_TTL, eventually
 
+pytestmark = pytest.mark.needs_extended
+
 Database = sqlite3.Connection | psycopg.Connection
 Scope = dict[str, Any]
 

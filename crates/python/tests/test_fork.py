@@ -64,6 +64,7 @@ def test_multiprocessing(environment: dict[str, str], tmp_path: Path, method: st
     assert (tmp_path / "counter").read_text() == "41"
 
 
+@pytest.mark.needs_extended
 def test_preloaded_gunicorn(environment: dict[str, str], tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"http://127.0.0.1:{listener.getsockname()[1]}/"
@@ -86,6 +87,7 @@ def test_preloaded_gunicorn(environment: dict[str, str], tmp_path: Path) -> None
     assert (tmp_path / "counter").read_text() == "41"
 
 
+@pytest.mark.needs_extended
 def test_celery_prefork(
     server: Redis, environment: dict[str, str], name: str, tmp_path: Path
 ) -> None:

@@ -27,7 +27,13 @@ from support import COMMAND_LINE, LIMIT, eventually, run, started, waiting
 PROGRAMS = [it for it in EXAMPLES if not re.search("Account|LockName|from leader", it)]
 
 
-@pytest.mark.parametrize("example", PROGRAMS, ids=range(len(PROGRAMS)))
+def marks_for(example: str) -> list[pytest.MarkDecorator]:
+    return [pytest.mark.needs_extended] if re.search("celery|fastapi", example) else []
+
+
+@pytest.mark.parametrize(
+    "example", [pytest.param(it, marks=marks_for(it)) for it in PROGRAMS], ids=range(len(PROGRAMS))
+)
 def test_example_runs(example: str, server: Redis, tmp_path: Path) -> None:
     output = run([sys.executable, save(example, server, tmp_path)], cwd=tmp_path)
     assert "None" not in output
@@ -59,6 +65,7 @@ WORKER = [sys.executable, "-m", "celery", "--app=example", "worker", "--concurre
 WORKER += ["--loglevel=info", "--without-mingle", "--without-gossip"]
 
 
+@pytest.mark.needs_extended
 def test_celery_task_runs_once_despite_copies_kills_and_failures(tmp_path: Path) -> None:
     days = ["killed", "failed", *"ababab"]
     send = f"import example\nfor day in {days}: example.send_report.delay(day)"
@@ -72,6 +79,7 @@ def test_celery_task_runs_once_despite_copies_kills_and_failures(tmp_path: Path)
     assert sorted((tmp_path / "sent").read_text().split()) == ["a", "b", "failed", "killed"]
 
 
+@pytest.mark.needs_extended
 def test_celery_task_does_not_start_its_work_after_a_loss(
     server: Redis, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -89,6 +97,7 @@ def test_celery_task_does_not_start_its_work_after_a_loss(
     assert "sending" not in capsys.readouterr().out
 
 
+@pytest.mark.needs_extended
 def test_celery_task_is_queued_at_most_once(tmp_path: Path) -> None:
     send = [sys.executable, "-c", "import example\nfor shop in 'ababab': example.enqueue(shop)"]
     log = tmp_path / "log"
@@ -126,6 +135,7 @@ def enqueue(folder: Path, *shops: str) -> None:
     run([sys.executable, "-c", send], cwd=folder)
 
 
+@pytest.mark.needs_extended
 def test_queued_task_runs_after_a_backlog_a_redelivery_or_a_retry(tmp_path: Path) -> None:
     shops = ["late", "redelivered", "retried"]
     example = reindex_example().replace("ttl=600", "ttl=1 if shop == 'late' else 600")
@@ -146,6 +156,7 @@ def test_queued_task_runs_after_a_backlog_a_redelivery_or_a_retry(tmp_path: Path
     assert sorted((tmp_path / "reindexed").read_text().split()) == shops
 
 
+@pytest.mark.needs_extended
 def test_one_task_is_queued_behind_a_running_one(tmp_path: Path) -> None:
     log = tmp_path / "log"
     (tmp_path / "stall").touch()
@@ -169,6 +180,7 @@ def test_one_task_is_queued_behind_a_running_one(tmp_path: Path) -> None:
     assert (tmp_path / "reindexed").read_text().split() == ["a", "a"]
 
 
+@pytest.mark.needs_extended
 def test_failed_send_does_not_block_the_next_one(tmp_path: Path) -> None:
     with redis_server() as server, redis_server("maxmemory 1") as broker:
         example = replace_once(reindex_example(), BROKER, f"{broker.url}1")
@@ -233,6 +245,7 @@ def render(held: Annotated[fencelock.Guard, Depends(hold_permit)]):
 """
 
 
+@pytest.mark.needs_extended
 def test_locks_in_fastapi_dependencies(tmp_path: Path) -> None:
     with redis_server() as server, fencelock.connect(server.url, request_timeout=LIMIT) as locks:
         save(FASTAPI_DEPENDENCIES, server, tmp_path)
@@ -268,6 +281,7 @@ def test_unit_test_needs_no_server(tmp_path: Path) -> None:
     runpy.run_path(path)["test_export"]()
 
 
+@pytest.mark.needs_extended
 def test_stubs_match_the_native_module(tmp_path: Path) -> None:
     (tmp_path / "mypy.ini").write_text("[mypy]\nignore_missing_imports = True\n")
     stubtest = [sys.executable, "-m", "mypy.stubtest", "--mypy-config-file=mypy.ini"]

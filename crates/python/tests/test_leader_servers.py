@@ -13,6 +13,8 @@ from examples import example_with, replace_once, save
 from servers import redis_server
 from support import LIMIT, LONG_TTL, eventually, started, waiting
 
+pytestmark = pytest.mark.needs_extended
+
 # Stands for the work, and records each process that campaigns or leads.
 WORK = """
 import os

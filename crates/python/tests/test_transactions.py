@@ -25,7 +25,7 @@ from examples import (
 from servers import Redis, redis_server, split_brain
 from support import LIMIT, LONG_TTL, eventually
 
-pytestmark = pytest.mark.needs_postgres
+pytestmark = [pytest.mark.needs_extended, pytest.mark.needs_postgres]
 
 # These statuses replace the recipes' 500 for `Lost`, which any unhandled error would also give.
 LOST = 410

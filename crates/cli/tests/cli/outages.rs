@@ -79,7 +79,8 @@ fn a_denied_release_names_the_permission() {
 }
 
 #[test]
-fn invalid_data_in_a_secondary_key_is_named() {
+#[ignore = "slow"]
+fn invalid_data_in_a_secondary_key_is_named_needs_extended() {
     let server = RedisServer::start();
     for (dialect, key) in [
         ("redisson-fair", "redisson_lock_queue:{job}"),
@@ -217,7 +218,8 @@ fn a_young_quorum_does_not_blame_other_faults_on_a_restart() {
 }
 
 #[test]
-fn a_sleeping_waiter_names_a_fault_that_began_during_its_wait() {
+#[ignore = "slow"]
+fn a_sleeping_waiter_names_a_fault_that_began_during_its_wait_needs_extended() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let urls = servers.each_ref().map(RedisServer::url).join(" ");
     let (single, quorum) =
@@ -278,7 +280,8 @@ fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Fixture,
 }
 
 #[test]
-fn a_claim_lost_before_the_command_starts_does_not_end_the_wait() {
+#[ignore = "slow"]
+fn a_claim_lost_before_the_command_starts_does_not_end_the_wait_needs_extended() {
     let server = RedisServer::start();
     let proxy = Proxy::start(&server);
     for command in ["run job", "run job --wait 2m --min-hold 1h", "run job --shared", "elect job"] {
@@ -292,7 +295,8 @@ fn a_claim_lost_before_the_command_starts_does_not_end_the_wait() {
 }
 
 #[test]
-fn a_lost_claim_ends_a_wait_that_has_expired_or_has_a_chosen_token() {
+#[ignore = "slow"]
+fn a_lost_claim_ends_a_wait_that_has_expired_or_has_a_chosen_token_needs_extended() {
     let server = RedisServer::start();
     let proxy = Proxy::start(&server);
     for command in

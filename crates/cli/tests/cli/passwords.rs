@@ -178,7 +178,8 @@ fn passwords_in_metadata_and_paths_are_hidden() {
 }
 
 #[test]
-fn password_command_that_prompts_is_told_that_it_cannot() {
+#[ignore = "slow"]
+fn password_command_that_prompts_is_told_that_it_cannot_needs_extended() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
     let terminal = Terminal::start_with(|shell| fixture.prepare(shell));

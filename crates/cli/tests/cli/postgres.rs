@@ -180,7 +180,7 @@ fn url_password_is_neither_printed_nor_exported_needs_postgres() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn run_outlasts_a_frozen_host_but_not_a_frozen_store_needs_postgres() {
+fn run_outlasts_a_frozen_host_but_not_a_frozen_store_needs_extended_needs_postgres() {
     let (frozen, primary) = (Postgres::start(), Postgres::start());
     frozen.freeze();
     let hosts = format!("127.0.0.1:{},127.0.0.1:{}", frozen.port(), primary.port());

@@ -160,13 +160,13 @@ async fn lease_survives_a_commit_that_hangs_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn lease_survives_slow_commits_needs_postgres() {
+async fn lease_survives_slow_commits_needs_extended_needs_postgres() {
     lease_survives(21, 100, 3).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn lease_survives_a_slower_route_on_its_connection_needs_postgres() {
+async fn lease_survives_a_slower_route_on_its_connection_needs_extended_needs_postgres() {
     let (server, ttl) = (Postgres::start(), Duration::from_secs(20));
     let proxy = fencelock_testkit::Proxy::before_stream(server.port());
     let url = format!("postgres://postgres@{}/postgres", proxy.addr());

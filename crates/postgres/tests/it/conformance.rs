@@ -108,7 +108,7 @@ conformance_suite!(Schemas::new(), ignored: needs_postgres);
 mod pooled {
     use super::{Schemas, conformance_suite};
 
-    conformance_suite!(Schemas::behind_pgbouncer(), ignored: needs_pgbouncer);
+    conformance_suite!(Schemas::behind_pgbouncer(), ignored: needs_extended_needs_pgbouncer);
 }
 
 #[test]

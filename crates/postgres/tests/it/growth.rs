@@ -35,7 +35,7 @@ async fn unused_names_are_deleted_and_held_ones_are_kept_needs_postgres() {
 /// Consecutive requests share no transaction, so single statements insert these rows.
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn rows_that_are_inserted_one_by_one_count_towards_the_sweep_needs_postgres() {
+async fn rows_that_are_inserted_one_by_one_count_towards_the_sweep_needs_extended_needs_postgres() {
     let names = if std::env::var_os("FENCELOCK_SOAK").is_some() { 100_000 } else { 1_500 };
     let server = Postgres::start();
     let clock = ManualClock::new();

@@ -9,7 +9,6 @@ from contextlib import suppress
 from unittest import mock
 
 import pytest
-from fastapi import FastAPI
 from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker
 from sqlalchemy.orm import Session
 
@@ -124,7 +123,10 @@ def test_next_block_waits_for_a_cancelled_commit(orm: Orm, db: Database, held: G
     assert db.balance() == 98
 
 
+@pytest.mark.needs_extended
 def test_loss_as_a_fastapi_handler_ends_leaves_the_row_unlocked(orm: Orm, db: Database) -> None:
+    from fastapi import FastAPI
+
     store = TestStore()
     locks = store.client()
     app = FastAPI()

@@ -42,6 +42,7 @@ def test_greenlets_lose_updates_only_if_unfenced(db: Database, is_fenced: bool, 
     assert db.balance() == 100 - accepted + lost
 
 
+@pytest.mark.needs_extended
 @on(POSTGRES)
 def test_celery_tasks_can_record_their_own_failure(db: Database, server: Redis, name: str) -> None:
     code = f"from orm import workers; workers.celery({db.url!r}, {server.url!r}, {name!r})"

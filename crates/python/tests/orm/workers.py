@@ -7,7 +7,6 @@ from contextlib import closing, suppress
 
 import gevent
 import redis
-from celery import Celery
 
 import fencelock
 from support import LIMIT, LONG_TTL
@@ -52,6 +51,8 @@ def greenlets(url: str, is_fenced: bool) -> None:
 
 def celery(url: str, redis_url: str, name: str) -> None:
     """Queues ten tasks, and runs a prefork worker. Each task's first block fails."""
+    from celery import Celery
+
     app = Celery(broker=redis_url)
     app.conf.task_default_queue = f"{name}:queue"
     locks = fencelock.connect(redis_url, request_timeout=LIMIT, connect_timeout=LIMIT)

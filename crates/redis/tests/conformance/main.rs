@@ -1,7 +1,8 @@
-//! Runs the store conformance suite in every dialect.
+//! Runs the store conformance suite in the main dialects. `other_dialects` covers the rest.
 
 #[path = "../support/mod.rs"]
 mod support;
 
 mod cluster;
+mod harness;
 mod server;

@@ -179,7 +179,8 @@ async fn disconnected_waiters_are_skipped_by_the_release() {
 }
 
 #[tokio::test]
-async fn thousands_of_dead_waiters_are_skipped_in_a_few_steps() {
+#[ignore = "slow"]
+async fn thousands_of_dead_waiters_are_skipped_in_a_few_steps_needs_extended() {
     let server = RedisServer::start();
     let store = native(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -463,7 +464,8 @@ async fn released_token_stays_spent_after_the_queue_empties() {
 }
 
 #[tokio::test]
-async fn full_queue_refuses_waiters_until_one_withdraws() {
+#[ignore = "slow"]
+async fn full_queue_refuses_waiters_until_one_withdraws_needs_extended() {
     const MAX_WAITERS: usize = 10_000;
     let server = RedisServer::start();
     let store = native(&server);

@@ -1,6 +1,7 @@
 //! Runs short campaigns with other client configurations. The unsafe ones show that the workload,
 //! faults and checker together detect a broken lock.
 
+mod fault_tables;
 mod idle_names;
 
 use std::{process::Command, sync::Mutex};

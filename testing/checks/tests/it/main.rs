@@ -1,9 +1,9 @@
-//! Checks the source tree: dependencies, layers, documentation links, releases and the safety table.
+//! Checks the source tree: dependencies, layers, documentation links, releases and test scripts.
 
 mod boundaries;
+mod features;
 mod install;
 mod layers;
 mod links;
 mod releases;
 mod report;
-mod safety;

@@ -77,7 +77,8 @@ fn settings_and_role_are_found_without_info() {
 }
 
 #[test]
-fn acl_fixes_lead_to_a_working_user_in_every_dialect() {
+#[ignore = "slow"]
+fn acl_fixes_lead_to_a_working_user_in_every_dialect_needs_extended() {
     let server = durable().start();
     for dialect in fencelock::config::dialects() {
         for key_prefix in [None, Some("keys"), Some("{keys}")] {

@@ -8,7 +8,8 @@ use fencelock_testkit::RedisCluster;
 use crate::cluster::{NAMES, SOON, all_free, client};
 
 #[tokio::test]
-async fn dropped_set_releases_the_names_that_it_acquired() {
+#[ignore = "slow"]
+async fn dropped_set_releases_the_names_that_it_acquired_needs_extended() {
     let cluster = RedisCluster::start();
     let (locks, others) = (client(&cluster).await, client(&cluster).await);
     for busy in NAMES {

@@ -26,7 +26,8 @@ const MAX_YIELDS: u64 = 100_000;
 /// about half of the waiters have the lock by then. An abandoned hand-off would leave the lock held
 /// for a claim. Runs 2,000 races per store, or 10,000 with `FENCELOCK_SOAK`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cancel_racing_a_release_leaves_the_lock_free() {
+#[ignore = "slow"]
+async fn cancel_racing_a_release_leaves_the_lock_free_needs_extended() {
     let is_soak = std::env::var_os("FENCELOCK_SOAK").is_some();
     let all = if is_soak { 10_000 } else { 2_000 };
     for store in TestStore::all() {

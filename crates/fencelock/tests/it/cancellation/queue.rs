@@ -37,7 +37,8 @@ fn ordered(mutex: Mutex, order: &str) -> Mutex {
 /// Drops a wait after each number of polls, while the lock is held or being released. The waiters
 /// ahead of it and behind it, in both clients, must be unaffected.
 #[tokio::test]
-async fn dropped_waiter_does_not_delay_other_waiters() {
+#[ignore = "slow"]
+async fn dropped_waiter_does_not_delay_other_waiters_needs_extended() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         for order in ORDERS {
@@ -93,7 +94,8 @@ async fn dropped_waiter_does_not_delay_other_waiters() {
 /// Drops `granted` after each number of polls and calls it again. The entry keeps its position, and
 /// any grant that arrived in between.
 #[tokio::test]
-async fn queue_entry_survives_a_dropped_granted_call() {
+#[ignore = "slow"]
+async fn queue_entry_survives_a_dropped_granted_call_needs_extended() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         for release_at in [usize::MAX, 0, 1, 2] {

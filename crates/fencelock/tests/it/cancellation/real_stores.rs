@@ -69,7 +69,8 @@ async fn dropped_wait_leaves_nothing() {
 
 /// A store without shared locks rejects these calls, which must also leave nothing.
 #[tokio::test]
-async fn dropped_wait_for_a_shared_lock_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_wait_for_a_shared_lock_leaves_nothing_needs_extended() {
     drop_wait_at_each_poll(&["job"], |client| {
         Box::pin(async {
             drop(client.rwlock("job").ttl(TTL).read().await);
@@ -84,7 +85,8 @@ async fn dropped_wait_for_a_shared_lock_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_queue_entry_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_queue_entry_leaves_nothing_needs_extended() {
     drop_wait_at_each_poll(&["job"], |client| {
         Box::pin(async {
             let mut queued = client.mutex("job").ttl(TTL).enqueue().await.unwrap();
@@ -95,7 +97,8 @@ async fn dropped_queue_entry_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_set_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_set_leaves_nothing_needs_extended() {
     drop_wait_at_each_poll(&["job", "zeta"], |client| {
         Box::pin(async { drop(client.mutexes(["zeta", "job"]).ttl(TTL).lock().await) })
     })
@@ -122,7 +125,8 @@ where
 }
 
 #[tokio::test]
-async fn dropped_release_is_finished() {
+#[ignore = "slow"]
+async fn dropped_release_is_finished_needs_extended() {
     drop_operation_at_each_poll(|_, guard| {
         Box::pin(async {
             let _released = guard.release().await;
@@ -132,7 +136,8 @@ async fn dropped_release_is_finished() {
 }
 
 #[tokio::test]
-async fn dropped_renewal_releases_its_guard() {
+#[ignore = "slow"]
+async fn dropped_renewal_releases_its_guard_needs_extended() {
     drop_operation_at_each_poll(|_, guard| {
         Box::pin(async move {
             let _renewed = guard.renew(TTL).await;
@@ -144,7 +149,8 @@ async fn dropped_renewal_releases_its_guard() {
 /// A dropped `detach` or `adopt` may leave only the ticket's lease, which is then released by its
 /// token.
 #[tokio::test]
-async fn dropped_detach_or_adopt_leaves_at_most_the_ticket() {
+#[ignore = "slow"]
+async fn dropped_detach_or_adopt_leaves_at_most_the_ticket_needs_extended() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         for polls in 0..MAX_POLLS {
@@ -181,7 +187,8 @@ async fn dropped_detach_or_adopt_leaves_at_most_the_ticket() {
 
 /// A future may be moved out of its runtime and be dropped anywhere.
 #[test]
-fn wait_dropped_outside_a_runtime_leaves_nothing() {
+#[ignore = "slow"]
+fn wait_dropped_outside_a_runtime_leaves_nothing_needs_extended() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         let what = own.store_display();

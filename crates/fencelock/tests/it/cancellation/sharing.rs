@@ -82,7 +82,8 @@ where
 }
 
 #[tokio::test]
-async fn dropped_read_or_write_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_read_or_write_leaves_nothing_needs_extended() {
     at_every_await(Operation::Acquire, |sim| {
         let lock = sim.client.rwlock("k").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
@@ -107,7 +108,8 @@ async fn dropped_downgrade_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_acquire_of_permits_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_acquire_of_permits_leaves_nothing_needs_extended() {
     at_every_await(Operation::Acquire, |sim| {
         let semaphore = sim.client.semaphore("k", 3).ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
@@ -119,7 +121,8 @@ async fn dropped_acquire_of_permits_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_reentry_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_reentry_leaves_nothing_needs_extended() {
     at_every_await(Operation::Acquire, |sim| {
         let lock = sim.client.reentrant("k", "me").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
@@ -131,7 +134,8 @@ async fn dropped_reentry_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_wait_at_a_latch_or_barrier_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_wait_at_a_latch_or_barrier_leaves_nothing_needs_extended() {
     at_every_await(Operation::Acquire, |sim| {
         let latch = sim.client.latch("k", 2).wait_limit(secs(20));
         Box::pin(async move { drop(latch.wait().await) })
@@ -152,7 +156,8 @@ async fn dropped_wait_at_a_latch_or_barrier_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_composite_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_composite_leaves_nothing_needs_extended() {
     at_every_await(Operation::Acquire, |sim| {
         let client = &sim.client;
         let all = client.all_of([

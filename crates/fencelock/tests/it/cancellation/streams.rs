@@ -115,7 +115,8 @@ fn dropped_stream_leaves_nothing() {
 }
 
 #[test]
-fn stream_dropped_while_waiting_leaves_no_entry() {
+#[ignore = "slow"]
+fn stream_dropped_while_waiting_leaves_no_entry_needs_extended() {
     let pairs = BlockingPair::all_with_timeout(Duration::from_secs(1));
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();

@@ -139,7 +139,8 @@ impl Drop for RecordedGuard {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn random_aborts_stall_no_other_task() {
+#[ignore = "slow"]
+async fn random_aborts_stall_no_other_task_needs_extended() {
     let (store, client, other) = memory_clients();
     for round in 0..300_u64 {
         let mut tasks = Vec::new();

@@ -238,7 +238,8 @@ async fn dropped_default_wait_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_strict_fifo_wait_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_strict_fifo_wait_leaves_nothing_needs_extended() {
     behind_another_client(&["job"], "job", |sim| {
         let mutex = long_lived(sim).strict_fifo();
         Box::pin(async move { drop(mutex.lock().await) })
@@ -247,7 +248,8 @@ async fn dropped_strict_fifo_wait_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_barging_wait_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_barging_wait_leaves_nothing_needs_extended() {
     behind_another_client(&["job"], "job", |sim| {
         let mutex = long_lived(sim).barging();
         Box::pin(async move { drop(mutex.lock().await) })
@@ -256,7 +258,8 @@ async fn dropped_barging_wait_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_wait_with_manual_renewal_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_wait_with_manual_renewal_leaves_nothing_needs_extended() {
     behind_another_client(&["job"], "job", |sim| {
         let mutex = long_lived(sim).renewal(Renew::Manual);
         Box::pin(async move { drop(mutex.lock().await) })
@@ -265,7 +268,8 @@ async fn dropped_wait_with_manual_renewal_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_set_keeps_no_name_reserved() {
+#[ignore = "slow"]
+async fn dropped_set_keeps_no_name_reserved_needs_extended() {
     for held in ["job", "zeta"] {
         behind_another_client(&["job", "zeta"], held, |sim| {
             let mutex = sim.client.mutexes(["zeta", "job"]).ttl(secs(3_600));
@@ -276,7 +280,8 @@ async fn dropped_set_keeps_no_name_reserved() {
 }
 
 #[tokio::test]
-async fn dropped_bounded_wait_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_bounded_wait_leaves_nothing_needs_extended() {
     for wait in [10, 50, 700] {
         behind_another_client(&["job"], "job", |sim| {
             let mutex = long_lived(sim).wait(millis(wait));
@@ -287,7 +292,8 @@ async fn dropped_bounded_wait_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_queue_entry_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_queue_entry_leaves_nothing_needs_extended() {
     for renewal in [Renew::Auto, Renew::Manual] {
         behind_another_client(&["job"], "job", |sim| {
             let mutex = long_lived(sim).renewal(renewal);
@@ -304,7 +310,8 @@ async fn dropped_queue_entry_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_run_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_run_leaves_nothing_needs_extended() {
     behind_another_client(&["job"], "job", |sim| {
         let mutex = long_lived(sim);
         Box::pin(async move {
@@ -405,27 +412,32 @@ async fn behind_a_local_task(ahead: Ahead) {
 }
 
 #[tokio::test]
-async fn lease_passed_to_a_dropped_task_reaches_the_next() {
+#[ignore = "slow"]
+async fn lease_passed_to_a_dropped_task_reaches_the_next_needs_extended() {
     behind_a_local_task(Ahead::Releases).await;
 }
 
 #[tokio::test]
-async fn dropped_guard_passed_to_a_dropped_task_reaches_the_next() {
+#[ignore = "slow"]
+async fn dropped_guard_passed_to_a_dropped_task_reaches_the_next_needs_extended() {
     behind_a_local_task(Ahead::Drops).await;
 }
 
 #[tokio::test]
-async fn turn_given_to_a_dropped_task_reaches_the_next() {
+#[ignore = "slow"]
+async fn turn_given_to_a_dropped_task_reaches_the_next_needs_extended() {
     behind_a_local_task(Ahead::ExposesToken).await;
 }
 
 #[tokio::test]
-async fn entry_given_to_a_dropped_task_reaches_the_next() {
+#[ignore = "slow"]
+async fn entry_given_to_a_dropped_task_reaches_the_next_needs_extended() {
     behind_a_local_task(Ahead::Leaves).await;
 }
 
 #[tokio::test]
-async fn retained_lost_guard_blocks_no_waiter() {
+#[ignore = "slow"]
+async fn retained_lost_guard_blocks_no_waiter_needs_extended() {
     behind_a_local_task(Ahead::Loses).await;
 }
 

@@ -266,7 +266,7 @@ async fn retained_handle_is_invalid_after_the_term() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn unknown_refusal_ends_only_a_new_candidate_needs_postgres() {
+async fn unknown_refusal_ends_only_a_new_candidate_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let election = || {
         let builder = Client::builder(format!("{}?schema=public", server.url()));

@@ -67,7 +67,8 @@ fn orders() -> Vec<Vec<usize>> {
 }
 
 #[test]
-fn no_interleaving_of_three_holders_loses_an_update() {
+#[ignore = "slow"]
+fn no_interleaving_of_three_holders_loses_an_update_needs_extended() {
     let server = RedisServer::start();
     let orders = orders();
     assert_eq!(orders.len(), 90);

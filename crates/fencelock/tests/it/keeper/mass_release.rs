@@ -38,7 +38,8 @@ async fn renewal_overtakes_the_releases_of_dropped_guards() {
 }
 
 #[tokio::test]
-async fn releases_that_outlast_close_stay_bounded_and_are_completed() {
+#[ignore = "slow"]
+async fn releases_that_outlast_close_stay_bounded_and_are_completed_needs_extended() {
     let sim = Simulation::connected().await;
     let _guards = stalling_guards(&sim).await;
     let unreleased = sim.client.clone().try_close().await.unwrap_err();

@@ -123,7 +123,8 @@ async fn manual_lease_is_not_renewed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn quick_grants_leave_no_renewals_behind() {
+#[ignore = "slow"]
+async fn quick_grants_leave_no_renewals_behind_needs_extended() {
     let sim = Simulation::new();
     let mutex = sim.mutex("job").ttl(millis(60));
     for round in 0..5_000u32 {

@@ -57,7 +57,8 @@ fn all(guards: &[Guard], done: impl Fn(&Guard) -> bool) -> impl Fn() -> bool {
 /// Leases that were acquired at an uneven rate must be renewed in time but not early, in full
 /// batches that follow each other closely.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches() {
+#[ignore = "slow"]
+async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches_needs_extended() {
     const LEASES: usize = 10_000;
     const TTL: Duration = secs(30);
     const STEP: Duration = millis(20);
@@ -187,7 +188,8 @@ async fn release_during_a_renewal_stops_only_that_lease() {
 
 /// All renewals fail twice for about half of the TTL, and then until the leases expire.
 #[tokio::test]
-async fn leases_survive_short_outages_and_log_a_loss_once() {
+#[ignore = "slow"]
+async fn leases_survive_short_outages_and_log_a_loss_once_needs_extended() {
     loss_log::install();
     let watched = Watched::new();
     let clock = &watched.sim.clock;

@@ -53,7 +53,8 @@ async fn pass_among_tasks(client: &Client) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn range_of_tokens_doubles_to_its_limit_during_a_lease() {
+#[ignore = "slow"]
+async fn range_of_tokens_doubles_to_its_limit_during_a_lease_needs_extended() {
     let (store, client, _) = connected().await;
     pass_among_tasks(&client).await;
 
@@ -65,7 +66,8 @@ async fn range_of_tokens_doubles_to_its_limit_during_a_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn next_lease_gets_a_larger_range_after_the_tokens_ran_out() {
+#[ignore = "slow"]
+async fn next_lease_gets_a_larger_range_after_the_tokens_ran_out_needs_extended() {
     let (store, client, _) = connected().await;
     // No renewal is answered, so each lease has only the range that came with its grant.
     for _ in 0..1_000 {

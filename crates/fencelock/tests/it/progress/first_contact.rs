@@ -155,7 +155,8 @@ fn require_replicas(servers: &[RedisServer], count: &str) {
 }
 
 #[tokio::test]
-async fn wait_ends_on_a_replica_that_has_seemed_busy() {
+#[ignore = "slow"]
+async fn wait_ends_on_a_replica_that_has_seemed_busy_needs_extended() {
     let (server, absent) = (RedisServer::builder().clock().start(), ReservedPort::random());
     // A restart guard makes a new server seem busy, as `LOADING` does.
     let guard = RestartGuard::Uptime(secs(600));
@@ -260,7 +261,7 @@ fn crowded_role(server: &Postgres) -> String {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn wait_ends_on_a_standby_that_has_seemed_busy_needs_postgres() {
+async fn wait_ends_on_a_standby_that_has_seemed_busy_needs_extended_needs_postgres() {
     let (primary, down) = (Postgres::start(), ReservedPort::random());
     crowded_role(&primary);
     let standby = primary.standby("second");
@@ -277,7 +278,7 @@ async fn wait_ends_on_a_standby_that_has_seemed_busy_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn error_names_the_refusal_that_follows_a_full_server_needs_postgres() {
+async fn error_names_the_refusal_that_follows_a_full_server_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let url = crowded_role(&server);
     server.sql("ALTER ROLE app SET default_transaction_read_only = on");
@@ -296,7 +297,7 @@ async fn error_names_the_refusal_that_follows_a_full_server_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PgBouncer"]
-async fn wait_ends_for_a_read_only_role_after_a_timeout_needs_pgbouncer() {
+async fn wait_ends_for_a_read_only_role_after_a_timeout_needs_extended_needs_pgbouncer() {
     let server = Postgres::start();
     server.sql("ALTER ROLE postgres SET default_transaction_read_only = on");
     let pooler = PgBouncer::start_with(&server, &["default_pool_size = 1"]);
@@ -363,7 +364,8 @@ async fn served_client_outlasts_a_failover_needs_postgres() {
 }
 
 #[tokio::test]
-async fn wait_ends_on_a_quorum_of_replicas_that_has_seemed_busy() {
+#[ignore = "slow"]
+async fn wait_ends_on_a_quorum_of_replicas_that_has_seemed_busy_needs_extended() {
     let servers = [(); 3].map(|()| RedisServer::builder().clock().start());
     let client = quorum_builder(&servers).connect_timeout(CONNECT_TIMEOUT).build().unwrap();
     // Servers that were never initialised are in quarantine.

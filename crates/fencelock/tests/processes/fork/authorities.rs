@@ -112,7 +112,7 @@ fn child_inherits_them() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn child_and_other_stores_inherit_them_needs_postgres() {
+fn child_and_other_stores_inherit_them_needs_extended_needs_postgres() {
     on(Platform::Portable, |system| {
         assert_inherited(system, &postgres_url(&system.postgres(), "sslrootcert=system"));
         assert_works(&build(&system.redis().tls_url()));
@@ -120,7 +120,8 @@ fn child_and_other_stores_inherit_them_needs_postgres() {
 }
 
 #[test]
-fn child_inherits_them_with_sentinel() {
+#[ignore = "slow"]
+fn child_inherits_them_with_sentinel_needs_extended() {
     on(Platform::Portable, |system| {
         let certificate = system.authority.issue();
         let tls = || {
@@ -143,7 +144,8 @@ fn child_inherits_them_with_sentinel() {
 }
 
 #[test]
-fn child_inherits_them_with_cluster() {
+#[ignore = "slow"]
+fn child_inherits_them_with_cluster_needs_extended() {
     on(Platform::Portable, |system| {
         let certificate = system.authority.issue();
         let server = RedisServer::builder()
@@ -163,7 +165,8 @@ fn child_inherits_them_with_cluster() {
 }
 
 #[test]
-fn child_reads_them_if_its_parent_has_not() {
+#[ignore = "slow"]
+fn child_reads_them_if_its_parent_has_not_needs_extended() {
     on(Platform::Portable, |system| {
         let server = system.redis();
         fork(|| assert_inherited(system, &server.tls_url())).join();
@@ -171,7 +174,8 @@ fn child_reads_them_if_its_parent_has_not() {
 }
 
 #[test]
-fn forks_and_other_threads_wait_for_the_first_read() {
+#[ignore = "slow"]
+fn forks_and_other_threads_wait_for_the_first_read_needs_extended() {
     on(Platform::Portable, |system| {
         let server = system.redis();
         let url = server.tls_url();
@@ -199,7 +203,8 @@ fn forks_and_other_threads_wait_for_the_first_read() {
 }
 
 #[test]
-fn failed_or_empty_read_is_repeated() {
+#[ignore = "slow"]
+fn failed_or_empty_read_is_repeated_needs_extended() {
     on(Platform::Portable, |system| {
         let server = system.redis();
         let error = Client::builder(server.tls_url()).build().unwrap_err();
@@ -214,7 +219,7 @@ fn failed_or_empty_read_is_repeated() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn only_a_successful_read_for_sslrootcert_system_is_kept_needs_postgres() {
+fn only_a_successful_read_for_sslrootcert_system_is_kept_needs_extended_needs_postgres() {
     on(Platform::Portable, |system| {
         let server = system.postgres();
         let url = postgres_url(&server, "sslrootcert=system");
@@ -232,7 +237,8 @@ fn only_a_successful_read_for_sslrootcert_system_is_kept_needs_postgres() {
 }
 
 #[test]
-fn private_file_replaces_them_and_is_reread() {
+#[ignore = "slow"]
+fn private_file_replaces_them_and_is_reread_needs_extended() {
     on(Platform::Portable, |system| {
         let server = system.redis();
         assert_inherited(system, &server.tls_url());
@@ -241,7 +247,8 @@ fn private_file_replaces_them_and_is_reread() {
 }
 
 #[test]
-fn unverified_connection_does_not_read_them() {
+#[ignore = "slow"]
+fn unverified_connection_does_not_read_them_needs_extended() {
     on(Platform::Linux, |system| {
         let server = system.redis();
         for query in ["danger_accept_invalid_certificates=true", "ssl_cert_reqs=none"] {
@@ -251,13 +258,14 @@ fn unverified_connection_does_not_read_them() {
 }
 
 #[test]
-fn new_authority_needs_no_restart_on_linux() {
+#[ignore = "slow"]
+fn new_authority_needs_no_restart_on_linux_needs_extended() {
     on(Platform::Linux, |system| assert_reread(system, &system.redis().tls_url()));
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn new_authority_needs_no_restart_on_linux_needs_postgres() {
+fn new_authority_needs_no_restart_on_linux_needs_extended_needs_postgres() {
     on(Platform::Linux, |system| {
         assert_reread(system, &postgres_url(&system.postgres(), "sslrootcert=system"));
     });

@@ -92,17 +92,20 @@ fn memory() {
 }
 
 #[test]
-fn sqlite() {
+#[ignore = "slow"]
+fn sqlite_needs_extended() {
     in_own_process(|| fork_at(&TestStore::sqlite().url()));
 }
 
 #[test]
-fn redis_by_host_name() {
+#[ignore = "slow"]
+fn redis_by_host_name_needs_extended() {
     in_own_process(|| fork_at(&RedisServer::start().url().replace("127.0.0.1", "localhost")));
 }
 
 #[test]
-fn redis_with_tls() {
+#[ignore = "slow"]
+fn redis_with_tls_needs_extended() {
     in_own_process(|| {
         let authority = Authority::new();
         let server = RedisServer::builder().tls(&authority.issue(), None).start();
@@ -111,17 +114,20 @@ fn redis_with_tls() {
 }
 
 #[test]
-fn sentinel() {
+#[ignore = "slow"]
+fn sentinel_needs_extended() {
     in_own_process(|| fork_at(&Replicated::start(1).url()));
 }
 
 #[test]
-fn cluster() {
+#[ignore = "slow"]
+fn cluster_needs_extended() {
     in_own_process(|| fork_at(&RedisCluster::start().url()));
 }
 
 #[test]
-fn quorum() {
+#[ignore = "slow"]
+fn quorum_needs_extended() {
     in_own_process(|| {
         let store = runtime().block_on(TestStore::quorum());
         fork_under_load(|| store.tolerant_client(), true);
@@ -130,6 +136,6 @@ fn quorum() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn postgres_needs_postgres() {
+fn postgres_needs_extended_needs_postgres() {
     in_own_process(|| fork_at(&Postgres::start().url()));
 }

@@ -45,16 +45,19 @@ fn server(rules: &str) -> RedisServer {
 }
 
 #[test]
-fn order_is_kept_without_subscribe() {
+#[ignore = "slow"]
+fn order_is_kept_without_subscribe_needs_extended() {
     served_in_order(&server("-subscribe -psubscribe -ssubscribe"), "strict");
 }
 
 #[test]
-fn order_is_kept_without_publish() {
+#[ignore = "slow"]
+fn order_is_kept_without_publish_needs_extended() {
     served_in_order(&server("-publish -spublish"), "strict");
 }
 
 #[test]
-fn order_is_kept_without_channels() {
+#[ignore = "slow"]
+fn order_is_kept_without_channels_needs_extended() {
     served_in_order(&server("resetchannels"), "strict");
 }

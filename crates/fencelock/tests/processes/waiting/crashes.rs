@@ -100,18 +100,20 @@ fn skips_killed_waiter(before_kill: impl Fn(&mut Child)) {
 }
 
 #[test]
-fn killed_first_waiter_causes_no_delay() {
+#[ignore = "slow"]
+fn killed_first_waiter_causes_no_delay_needs_extended() {
     skips_killed_waiter(|_| {});
 }
 
 #[test]
-fn killed_waiter_is_skipped_although_its_forked_child_lives() {
+#[ignore = "slow"]
+fn killed_waiter_is_skipped_although_its_forked_child_lives_needs_extended() {
     skips_killed_waiter(|waiter| drop(waiter.ask("fork", "")));
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn killed_waiter_stops_listening_although_its_forked_child_lives_needs_postgres() {
+fn killed_waiter_stops_listening_although_its_forked_child_lives_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let listeners = || server.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'");
     let (mut holder, mut waiter) = (Child::plain(&server.url()), Child::plain(&server.url()));
@@ -125,7 +127,8 @@ fn killed_waiter_stops_listening_although_its_forked_child_lives_needs_postgres(
 }
 
 #[test]
-fn second_waiter_acquires_after_holder_and_first_are_killed() {
+#[ignore = "slow"]
+fn second_waiter_acquires_after_holder_and_first_are_killed_needs_extended() {
     for store in TestStore::with_queue() {
         let (holder, first) = held(&store.url(), TTL);
         let mut second = waiter(&store.url(), "c", 2);
@@ -144,7 +147,8 @@ fn second_waiter_acquires_after_holder_and_first_are_killed() {
 
 /// The first waiter is frozen, so it cannot accept its hand-off, and is then killed.
 #[test]
-fn waiter_killed_during_a_hand_off_costs_one_claim() {
+#[ignore = "slow"]
+fn waiter_killed_during_a_hand_off_costs_one_claim_needs_extended() {
     for store in TestStore::with_queue() {
         let (mut holder, first) = held(&store.url(), LIMIT);
         let mut second = waiter(&store.url(), "c", 2);
@@ -181,7 +185,8 @@ fn frozen_holder_learns_of_its_loss() {
 }
 
 #[test]
-fn waiter_frozen_during_its_turn_queues_again() {
+#[ignore = "slow"]
+fn waiter_frozen_during_its_turn_queues_again_needs_extended() {
     for store in TestStore::with_queue() {
         let (mut holder, mut first) = held(&store.url(), LIMIT);
         let mut second = waiter(&store.url(), "c", 2);
@@ -210,7 +215,8 @@ fn waiter_frozen_during_its_turn_queues_again() {
 }
 
 #[test]
-fn hand_off_completes_after_a_server_freeze() {
+#[ignore = "slow"]
+fn hand_off_completes_after_a_server_freeze_needs_extended() {
     let server = RedisServer::start();
     let (mut holder, mut first) = held(&server.url(), LIMIT);
     server.freeze();

@@ -12,7 +12,8 @@ const ROUNDS: usize = 40;
 /// round trip. On the slow network, a second round trip would show even on a loaded machine. The
 /// result for the fast network is only printed.
 #[test]
-fn hand_off_takes_one_round_trip() {
+#[ignore = "slow"]
+fn hand_off_takes_one_round_trip_needs_extended() {
     let _figure = measure(Duration::from_millis(1), Duration::from_millis(20));
     let trips = measure(Duration::from_millis(20), Duration::from_millis(100));
     assert!(trips < 1.6, "{trips}");

@@ -27,19 +27,22 @@ const BYTES_PER_NAME: u64 = 12 * 1024;
 const CONNECTIONS: RangeInclusive<u64> = 3..=5;
 
 #[test]
-fn ten_thousand_tasks_wait_for_one_name() {
+#[ignore = "slow"]
+fn ten_thousand_tasks_wait_for_one_name_needs_extended() {
     let _serial = serial();
     wait_for(TASKS, 1);
 }
 
 #[test]
-fn ten_thousand_tasks_wait_for_a_thousand_names() {
+#[ignore = "slow"]
+fn ten_thousand_tasks_wait_for_a_thousand_names_needs_extended() {
     let _serial = serial();
     wait_for(TASKS, 1_000);
 }
 
 #[test]
-fn five_thousand_names_with_a_waiter_each_need_one_connection() {
+#[ignore = "slow"]
+fn five_thousand_names_with_a_waiter_each_need_one_connection_needs_extended() {
     let _serial = serial();
     wait_for(5_000, 5_000);
 }
@@ -138,7 +141,8 @@ fn all_are_served(child: &Child) {
 }
 
 #[test]
-fn waiters_are_served_after_their_subscription_is_killed() {
+#[ignore = "slow"]
+fn waiters_are_served_after_their_subscription_is_killed_needs_extended() {
     let _serial = serial();
     let server = RedisServer::start();
     let (mut holder, child) = waiters_behind_a_holder(&server, LIMIT);
@@ -153,7 +157,8 @@ fn waiters_are_served_after_their_subscription_is_killed() {
 }
 
 #[test]
-fn waiters_are_served_after_a_server_restart() {
+#[ignore = "slow"]
+fn waiters_are_served_after_a_server_restart_needs_extended() {
     let _serial = serial();
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     let (mut holder, child) = waiters_behind_a_holder(&server, LIMIT);
@@ -164,7 +169,8 @@ fn waiters_are_served_after_a_server_restart() {
 }
 
 #[test]
-fn waiters_are_served_when_their_holder_is_frozen() {
+#[ignore = "slow"]
+fn waiters_are_served_when_their_holder_is_frozen_needs_extended() {
     let _serial = serial();
     let server = RedisServer::start();
     let (mut holder, child) = waiters_behind_a_holder(&server, Duration::from_secs(3));

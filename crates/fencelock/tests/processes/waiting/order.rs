@@ -76,7 +76,8 @@ fn waiters_of_four_processes_are_served_in_arrival_order() {
 /// Each process has one waiter, and every fifth is killed. Uses 30 processes, or 500 with
 /// `FENCELOCK_SOAK`.
 #[test]
-fn survivors_keep_their_order_when_waiters_are_killed() {
+#[ignore = "slow"]
+fn survivors_keep_their_order_when_waiters_are_killed_needs_extended() {
     let many = if std::env::var_os("FENCELOCK_SOAK").is_some() { 500 } else { 30 };
     let server = RedisServer::start();
     let mut queue = Queue::behind_a_holder(&server.url(), many, many);
@@ -91,7 +92,8 @@ fn survivors_keep_their_order_when_waiters_are_killed() {
 /// A hand-off costs at most two requests and waiting costs only heartbeats, however long the queue
 /// is.
 #[test]
-fn thousand_waiters_cost_two_requests_each() {
+#[ignore = "slow"]
+fn thousand_waiters_cost_two_requests_each_needs_extended() {
     const PROCESSES: u64 = 10;
     const EACH: u64 = 100;
     /// The heartbeat interval of a waiter in the store's queue.

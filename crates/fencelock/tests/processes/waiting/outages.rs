@@ -51,7 +51,8 @@ impl Waiters {
 }
 
 #[test]
-fn waiters_are_served_after_subscriptions_are_killed() {
+#[ignore = "slow"]
+fn waiters_are_served_after_subscriptions_are_killed_needs_extended() {
     let server = RedisServer::start();
     let mut waiters = Waiters::behind_a_holder(&server, LIMIT);
     for _ in 0..3 {
@@ -66,7 +67,8 @@ fn waiters_are_served_after_subscriptions_are_killed() {
 }
 
 #[test]
-fn waiters_are_served_after_a_restart_without_persistence() {
+#[ignore = "slow"]
+fn waiters_are_served_after_a_restart_without_persistence_needs_extended() {
     let server = RedisServer::start();
     // The holder renews every five seconds, and so learns of its loss by then.
     let waiters = Waiters::behind_a_holder(&server, Duration::from_secs(15));
@@ -80,7 +82,8 @@ fn waiters_are_served_after_a_restart_without_persistence() {
 }
 
 #[test]
-fn waiters_are_served_after_a_restart_with_persistence() {
+#[ignore = "slow"]
+fn waiters_are_served_after_a_restart_with_persistence_needs_extended() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     let mut waiters = Waiters::behind_a_holder(&server, LIMIT);
     server.restart();
@@ -92,7 +95,8 @@ fn waiters_are_served_after_a_restart_with_persistence() {
 }
 
 #[test]
-fn waiters_are_served_after_a_script_flush() {
+#[ignore = "slow"]
+fn waiters_are_served_after_a_script_flush_needs_extended() {
     let server = RedisServer::start();
     let mut waiters = Waiters::behind_a_holder(&server, LIMIT);
     server.cli(&["SCRIPT", "FLUSH"]);

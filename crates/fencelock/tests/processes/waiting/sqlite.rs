@@ -15,7 +15,8 @@ const HEARTBEAT: Duration = Duration::from_secs(8);
 
 /// Counts each process's requests, both while it waits and during its hand-off.
 #[test]
-fn waiters_rarely_poll_and_are_notified() {
+#[ignore = "slow"]
+fn waiters_rarely_poll_and_are_notified_needs_extended() {
     let store = TestStore::sqlite();
     let mut holder = Child::start(&store.url());
     holder.lock("first", "job", "default", LIMIT);

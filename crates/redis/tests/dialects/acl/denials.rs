@@ -159,7 +159,8 @@ async fn commands(server: &RedisServer, admin: &RedisStore, lock: &Lock) -> BTre
 }
 
 #[tokio::test]
-async fn denial_changes_nothing_and_a_granted_lock_can_be_released() {
+#[ignore = "slow"]
+async fn denial_changes_nothing_and_a_granted_lock_can_be_released_needs_extended() {
     let server = RedisServer::builder().acl_user("app", "on >p ~* &* +@all").start();
     let connection = &mut server.connect();
     let mut failures = Vec::new();
@@ -219,7 +220,8 @@ async fn keys(server: &RedisServer, admin: &RedisStore, lock: &Lock) -> BTreeSet
 }
 
 #[tokio::test]
-async fn lock_granted_without_one_key_pattern_can_be_released() {
+#[ignore = "slow"]
+async fn lock_granted_without_one_key_pattern_can_be_released_needs_extended() {
     let server = RedisServer::builder().acl_user("app", "on >p ~* &* +@all").start();
     for &dialect in Dialect::ALL {
         let admin = prefixed(&server.url(), dialect);

@@ -119,7 +119,8 @@ async fn run_queue_operations(server: &RedisServer, store: &RedisStore) -> Resul
 }
 
 #[tokio::test]
-async fn documented_permissions_are_sufficient_and_necessary() {
+#[ignore = "slow"]
+async fn documented_permissions_are_sufficient_and_necessary_needs_extended() {
     for dialect in crate::support::DIALECTS {
         let commands = documented_permissions(dialect);
         assert!(commands.len() > 5, "{commands:?}");

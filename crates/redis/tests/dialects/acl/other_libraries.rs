@@ -134,7 +134,8 @@ const FORMATS: [Dialect; 9] = [
 ];
 
 #[tokio::test]
-async fn documented_permissions_are_sufficient() {
+#[ignore = "slow"]
+async fn documented_permissions_are_sufficient_needs_extended() {
     for dialect in FORMATS {
         let (commands, keys, channels) = row(dialect);
         let rules = format!(
@@ -153,7 +154,8 @@ async fn documented_permissions_are_sufficient() {
 
 /// Denying any one of the commands must make some operation fail as denied.
 #[tokio::test]
-async fn each_documented_command_is_necessary() {
+#[ignore = "slow"]
+async fn each_documented_command_is_necessary_needs_extended() {
     let mut unneeded: Vec<String> = Vec::new();
     for dialect in FORMATS {
         for denied in row(dialect).0 {

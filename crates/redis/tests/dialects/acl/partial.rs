@@ -385,7 +385,8 @@ fn is_harmless(
 }
 
 #[tokio::test]
-async fn denied_operation_changes_nothing() {
+#[ignore = "slow"]
+async fn denied_operation_changes_nothing_needs_extended() {
     let mut half_done = Vec::new();
     let mut denied = 0;
     for (dialect, states) in [(Dialect::Native, NATIVE), (Dialect::Plain, PLAIN)] {

@@ -350,13 +350,15 @@ const NAMES: [&str; 3] = ["a", "b%", "c\n"];
 const KEYS: [&str; 3] = ["fencelock:a", "fencelock:b%25", "fencelock:c%0A"];
 
 #[test]
-fn random_operations_match_the_table() {
+#[ignore = "slow"]
+fn random_operations_match_the_table_needs_extended() {
     compare_sequences(&(modes(), prop::collection::vec(step(), 1..40), any::<bool>()));
 }
 
 /// Each token keeps its names, so that sets often move between queues with their reservations.
 #[test]
-fn waiting_sets_match_the_table() {
+#[ignore = "slow"]
+fn waiting_sets_match_the_table_needs_extended() {
     const NAMES_OF: [&[u8]; TOKENS as usize] = [&[0, 1, 2], &[0, 2], &[1, 2], &[0], &[1], &[2]];
     let call = |token: u8| Args::new(NAMES_OF[usize::from(token)].iter().copied(), token, 5_000, 0);
     let acquire = (0..TOKENS, listener(), prop::bool::weighted(0.8)).prop_map(

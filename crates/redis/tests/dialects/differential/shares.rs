@@ -301,12 +301,13 @@ fn compare_sequences_after(first_holders: usize, releases: &[Release], cases: u3
 }
 
 #[test]
-fn current_scripts_match_the_table() {
+#[ignore = "slow"]
+fn current_scripts_match_the_table_needs_extended() {
     compare_sequences(&[]);
 }
 
 #[test]
 #[ignore = "needs the git history"]
-fn released_and_current_scripts_match_the_table_needs_history() {
+fn released_and_current_scripts_match_the_table_needs_extended_needs_history() {
     compare_sequences(&Release::all());
 }

@@ -137,17 +137,20 @@ async fn assert_same_work(mode: impl Fn(u32) -> Mode, blocked: impl Fn(u32) -> M
 }
 
 #[tokio::test]
-async fn permit_costs_the_same_at_1000_holders() {
+#[ignore = "slow"]
+async fn permit_costs_the_same_at_1000_holders_needs_extended() {
     assert_same_work(|holders| permit(holders + 1), |holders| permit(holders + 1)).await;
 }
 
 #[tokio::test]
-async fn reader_costs_the_same_at_1000_holders() {
+#[ignore = "slow"]
+async fn reader_costs_the_same_at_1000_holders_needs_extended() {
     assert_same_work(|_| Mode::Shared, |_| Mode::Exclusive).await;
 }
 
 #[tokio::test]
-async fn reentrant_hold_costs_the_same_at_1000_holders() {
+#[ignore = "slow"]
+async fn reentrant_hold_costs_the_same_at_1000_holders_needs_extended() {
     let owned = |by| Mode::Owned(Owner::new(by).expect("a short owner"));
     assert_same_work(|_| owned("a"), |_| owned("b")).await;
 }
