@@ -30,15 +30,14 @@ from examples import (
 from servers import Redis, postgres_server, redis_server, split_brain
 from support import LIMIT, LONG_TTL, eventually
 
-pytestmark = pytest.mark.needs_extended
-
 Database = sqlite3.Connection | psycopg.Connection
 Scope = dict[str, Any]
 
 on_postgres = pytest.mark.parametrize(
     "db", [pytest.param("postgres", marks=pytest.mark.needs_postgres)], indirect=True
 )
-with_sqlalchemy = pytest.mark.parametrize("shop", ["sqlalchemy"], indirect=True)
+SQLALCHEMY = pytest.param("sqlalchemy", marks=pytest.mark.needs_extended)  # Its view uses FastAPI.
+with_sqlalchemy = pytest.mark.parametrize("shop", [SQLALCHEMY], indirect=True)
 
 
 class ReplicaRouter:
@@ -192,7 +191,7 @@ def db(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Database]:
         db.execute("DROP TABLE shop_account")
 
 
-@pytest.fixture(params=["django", "sqlalchemy"])
+@pytest.fixture(params=["django", SQLALCHEMY])
 def shop(
     request: pytest.FixtureRequest, models: dict[str, type], db: Database, tmp_path: Path
 ) -> Shop:

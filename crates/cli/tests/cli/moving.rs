@@ -165,7 +165,7 @@ macro_rules! with_each_skew {
         mod $case {
             #[test]
             #[ignore = "needs PostgreSQL"]
-            fn to_a_slower_clock_needs_extended_needs_postgres() {
+            fn to_a_slower_clock_needs_postgres() {
                 super::$case(super::ServerClock::step_back);
             }
 

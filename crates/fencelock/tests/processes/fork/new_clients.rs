@@ -87,7 +87,8 @@ fn fork_at(url: &str) {
 }
 
 #[test]
-fn memory() {
+#[ignore = "slow"]
+fn memory_needs_extended() {
     in_own_process(|| fork_under_load(|| client_at("memory:"), false));
 }
 
@@ -98,8 +99,7 @@ fn sqlite_needs_extended() {
 }
 
 #[test]
-#[ignore = "slow"]
-fn redis_by_host_name_needs_extended() {
+fn redis_by_host_name() {
     in_own_process(|| fork_at(&RedisServer::start().url().replace("127.0.0.1", "localhost")));
 }
 
