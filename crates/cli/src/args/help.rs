@@ -9,13 +9,12 @@ use crate::settings::Key;
 
 /// The headings of the commands that acquire a lock, with the options under each. The usual options
 /// have none, so they come first.
-const HEADINGS: [(&str, &str); 5] = [
+const HEADINGS: [(&str, &str); 4] = [
     (
         "Lock",
         "min-hold floor allow-unfenced shared exclusive permits limit meta label chosen-token \
-         raw-meta name-hex",
+         raw-meta name-hex conflict-exit-code foreign-exit-code claim",
     ),
-    ("Waiting", "conflict-exit-code foreign-exit-code connect-timeout claim"),
     (
         "Running the command",
         "restart on-lost grace kill forward-to export-token health-cmd health-interval \
@@ -24,7 +23,7 @@ const HEADINGS: [(&str, &str); 5] = [
     (
         "Store",
         "store-password-file store-password-command dialect key-prefix max-ttl distributed config \
-         no-config",
+         no-config connect-timeout",
     ),
     ("Output", "report json quiet verbose"),
 ];

@@ -70,6 +70,8 @@ fn empty_config_file_warns() {
 #[test]
 fn long_help_starts_with_examples_and_groups_the_options() {
     let help = Fixture::new().run(["run", "--help"]).stdout;
-    let at = ["Examples:", "Usage:", "\nWaiting:", "\nStore:"].map(|part| help.find(part).unwrap());
+
+    let parts = ["Examples:", "Usage:", "--wait <", "\nLock:", "\nStore:", "--report <"];
+    let at = parts.map(|part| help.find(part).unwrap());
     assert!(at.is_sorted(), "{help}");
 }
