@@ -189,6 +189,7 @@ def test_cancelled_grant_ignores_min_hold(
     eventually(lambda: locks.inspect(name) is None)
 
 
+@pytest.mark.needs_extended
 def test_random_cancellations_under_contention(locks: Client, other: Client, name: str) -> None:
     inside, chance = [], random.Random(1)
 
@@ -215,6 +216,7 @@ def test_random_cancellations_under_contention(locks: Client, other: Client, nam
     eventually(lambda: other.inspect(name) is None)
 
 
+@pytest.mark.needs_extended
 def test_thousands_of_tasks_share_one_socket(locks: Client, name: str) -> None:
     lock, tokens, counts = locks.lock(name), [], []
 

@@ -107,6 +107,7 @@ def test_celery_prefork(
     assert (tmp_path / "counter").read_text() == "22"
 
 
+@pytest.mark.needs_extended
 @pytest.mark.timeout(900)
 def test_a_thousand_forks_under_load(url: str, name: str) -> None:
     assert run(program("forks", "fork_under_load", url, name, 1000), limit=800) == "1000\n"

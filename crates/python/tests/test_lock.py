@@ -108,6 +108,7 @@ def test_semaphore_admits_up_to_its_limit(locks: Client, other: Client, name: st
     assert locks.inspect(name) is None
 
 
+@pytest.mark.needs_extended
 @pytest.mark.parametrize("limit", [1, 4])
 def test_hundreds_of_threads_share_one_object(locks: Client, name: str, limit: int) -> None:
     lock = locks.lock(name) if limit == 1 else locks.semaphore(name, limit)

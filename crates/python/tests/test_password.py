@@ -51,6 +51,7 @@ def test_renewal_logs_in_with_the_new_password_after_the_client_has_gone(name: s
             outlast_ttl(held)
 
 
+@pytest.mark.needs_extended
 @pytest.mark.parametrize("fault", ["hangs", "raises"])
 def test_faulty_function_stalls_no_working_connection(name: str, fault: str) -> None:
     calls, is_faulty, has_ended = [], threading.Event(), threading.Event()
@@ -88,6 +89,7 @@ def test_quorum_url_keeps_its_own_password(protected: str, name: str) -> None:
             assert locks.inspect(name) is None
 
 
+@pytest.mark.needs_extended
 @pytest.mark.needs_postgres
 def test_postgres_logs_in_with_the_new_password(name: str) -> None:
     passwords = ["first"]

@@ -64,6 +64,7 @@ def test_healthy_work_keeps_every_kind(locks: Client, name: str) -> None:
         assert all(locks.inspect(f"{name}:{kind}") for kind in KINDS)
 
 
+@pytest.mark.needs_extended
 def test_healthy_task_keeps_every_kind(locks: Client, name: str) -> None:
     async def main() -> None:
         async with AsyncExitStack() as stack:
@@ -80,6 +81,7 @@ def test_healthy_task_keeps_every_kind(locks: Client, name: str) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.needs_extended
 @pytest.mark.parametrize("url", STORES, indirect=True)
 @pytest.mark.parametrize("is_same_client", [False, True])
 def test_hung_holder_of_every_kind_is_replaced(
@@ -122,6 +124,7 @@ def test_monitoring_is_not_progress(locks: Client, name: str) -> None:
     assert_lost(held, "no_progress")
 
 
+@pytest.mark.needs_extended
 def test_late_report_resumes_renewal(locks: Client, name: str) -> None:
     with locks.lock(name, ttl=9, progress_within=WITHIN) as held:
         # The first renewal was due with two thirds of the TTL left.
@@ -208,6 +211,7 @@ def test_min_hold_keeps_a_finished_job_but_not_a_hung_one(
         assert other.inspect(f"{name}:finished")
 
 
+@pytest.mark.needs_extended
 def test_ticket_does_not_carry_the_option(locks: Client, other: Client, name: str) -> None:
     sender = locks.lock(name, **OPTIONS).acquire()
     with other.adopt(sender.detach()) as held:

@@ -9,7 +9,8 @@ fn fixture_on(cluster: &RedisCluster) -> Fixture {
 }
 
 #[test]
-fn commands_reach_every_node() {
+#[ignore = "slow"]
+fn commands_reach_every_node_needs_extended() {
     let cluster = RedisCluster::start();
     let fixture = fixture_on(&cluster);
     let names = ["alpha", "beta", "gamma", "job:{1", "delta"];

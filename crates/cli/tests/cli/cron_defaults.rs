@@ -112,7 +112,8 @@ fn each_source_overrides_the_time_limits() {
 }
 
 #[test]
-fn call_that_waits_runs_after_the_holder() {
+#[ignore = "slow"]
+fn call_that_waits_runs_after_the_holder_needs_extended() {
     for (variable, value) in [("FENCELOCK_WAIT", "1m"), ("FENCELOCK_NO_WAIT", "false")] {
         let fixture = Fixture::at(SQLITE).set(variable, value);
         fixture.acquire(&["job", "--ttl=2s"]);
@@ -180,14 +181,16 @@ fn maximum_of_a_quorum_lowers_only_the_default_minimum() {
 }
 
 #[test]
-fn job_runs_after_a_stall() {
+#[ignore = "slow"]
+fn job_runs_after_a_stall_needs_extended() {
     let server = RedisServer::start();
     server.cli(&["CLIENT", "PAUSE", "5000"]);
     assert_prints(&cron(&Fixture::at(&server.url()), &[]), "ran\n");
 }
 
 #[test]
-fn other_flags_keep_the_minimum_hold() {
+#[ignore = "slow"]
+fn other_flags_keep_the_minimum_hold_needs_extended() {
     let flags = "--ttl=20s --max-hold=1h --floor=1 --shared --exclusive --limit=2 --meta=a=b \
                  --limit=2,--permits=2 --label=a --chosen-token=a --raw-meta=a --wait=1m --no-wait \
                  -E9 --foreign-exit-code=9 --connect-timeout=1m --claim=20s --on-lost=ignore \

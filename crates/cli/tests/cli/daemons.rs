@@ -84,7 +84,8 @@ fn term_after_success_spares_it() {
 }
 
 #[test]
-fn kill_of_a_leftover_that_survives_its_term_spares_it() {
+#[ignore = "slow"]
+fn kill_of_a_leftover_that_survives_its_term_spares_it_needs_extended() {
     let fixture = Fixture::new();
     let mut job = Job::start(&fixture, &["run", "--grace=5s"], "0", SURVIVES_TERM);
     job.revoke();
@@ -114,7 +115,8 @@ fn revoke_with_kill_stops_it_and_repeats_nothing() {
 }
 
 #[test]
-fn loss_stops_it() {
+#[ignore = "slow"]
+fn loss_stops_it_needs_extended() {
     let fixture = Fixture::new();
     let job = Job::start(&fixture, &["run", "--ttl=20s", "--grace=9s"], "0", OBEYS_TERM);
     assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
@@ -122,7 +124,8 @@ fn loss_stops_it() {
 }
 
 #[test]
-fn max_hold_stops_it() {
+#[ignore = "slow"]
+fn max_hold_stops_it_needs_extended() {
     let fixture = Fixture::new();
     // The stop begins after about 6 s, before the leftover's own KILL after 8 s.
     let job = Job::start(&fixture, &["run", "--max-hold=10s", "--grace=4s"], "0", SURVIVES_TERM);

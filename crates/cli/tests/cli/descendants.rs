@@ -64,12 +64,14 @@ fn assert_every_stop_ends(script: &str) {
 }
 
 #[test]
-fn every_stop_ends_work_under_timeout() {
+#[ignore = "slow"]
+fn every_stop_ends_work_under_timeout_needs_extended() {
     assert_every_stop_ends(TIMEOUT);
 }
 
 #[test]
-fn on_linux_every_stop_ends_a_daemon() {
+#[ignore = "slow"]
+fn on_linux_every_stop_ends_a_daemon_needs_extended() {
     assert_every_stop_ends(DAEMON);
 }
 

@@ -182,7 +182,8 @@ fn a_replica_and_its_lag_are_found() {
 }
 
 #[test]
-fn faults_of_sentinels_are_found() {
+#[ignore = "slow"]
+fn faults_of_sentinels_are_found_needs_extended() {
     let service = Replicated::start_with(1, 3, true, |it| it.config("appendonly", "yes"));
     let fixture = at(&format!("{}?replicas=1", service.url()));
     assert_sound(&fixture);
@@ -203,7 +204,8 @@ fn faults_of_sentinels_are_found() {
 }
 
 #[test]
-fn faults_of_a_cluster_are_found() {
+#[ignore = "slow"]
+fn faults_of_a_cluster_are_found_needs_extended() {
     let cluster = RedisCluster::builder().replicas(1).config("appendonly", "yes").start();
     let fixture = at(&cluster.url());
     assert_sound(&fixture);
@@ -236,7 +238,8 @@ fn faults_of_a_quorum_are_found() {
 }
 
 #[test]
-fn a_shard_that_refuses_writes_fails_even_without_info() {
+#[ignore = "slow"]
+fn a_shard_that_refuses_writes_fails_even_without_info_needs_extended() {
     let cluster = RedisCluster::builder().replicas(0).start();
     let (fixture, shards) = (at(&cluster.url()), cluster.servers());
     break_disk(&shards[0]);

@@ -165,7 +165,8 @@ fn frozen_wrapper_leads_again_after_resuming() {
 /// The watchdog detects the wrapper's death on whichever of two channels closes first. The test
 /// repeats to cover both orders.
 #[test]
-fn killed_wrapper_always_kills_the_group() {
+#[ignore = "slow"]
+fn killed_wrapper_always_kills_the_group_needs_extended() {
     let fixture = Fixture::new();
     let script =
         "echo $$ >pid; echo $FENCELOCK_FENCING_TOKEN >>terms; (while :; do sleep 1; done) & wait";

@@ -53,7 +53,8 @@ fn busy_lock_exits_75() {
 }
 
 #[test]
-fn counter_loses_no_updates() {
+#[ignore = "slow"]
+fn counter_loses_no_updates_needs_extended() {
     assert_counter_loses_no_updates(&Fixture::new());
 }
 
@@ -181,7 +182,8 @@ fn renewals_keep_the_lock_beyond_its_ttl() {
 }
 
 #[test]
-fn waiter_survives_a_sandbox_that_forbids_chown() {
+#[ignore = "slow"]
+fn waiter_survives_a_sandbox_that_forbids_chown_needs_extended() {
     const NOBODY: u32 = 65_534;
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(folder.path(), Permissions::from_mode(0o777)).unwrap();

@@ -104,7 +104,8 @@ fn ctrl_c_stops_the_group_at_once() {
 }
 
 #[test]
-fn max_hold_limits_the_wait_and_keeps_the_exit_code() {
+#[ignore = "slow"]
+fn max_hold_limits_the_wait_and_keeps_the_exit_code_needs_extended() {
     let fixture = Fixture::new();
     let script = "sleep 2; sleep 100 & echo $! > pid";
     let mut run = fixture.start(["run", "job", "--max-hold=20s", "--grace=9500ms", "-c", script]);

@@ -42,7 +42,8 @@ fn assert_commands_outlast(url: &str, freeze: impl Fn(), resume: impl Fn(), more
 }
 
 #[test]
-fn commands_outlast_a_stall_of_one_server() {
+#[ignore = "slow"]
+fn commands_outlast_a_stall_of_one_server_needs_extended() {
     let server = RedisServer::start();
     let more = [
         "doctor",
@@ -54,14 +55,16 @@ fn commands_outlast_a_stall_of_one_server() {
 }
 
 #[test]
-fn commands_outlast_a_stall_of_the_sentinels() {
+#[ignore = "slow"]
+fn commands_outlast_a_stall_of_the_sentinels_needs_extended() {
     let service = Replicated::start_with(0, 1, true, |server| server);
     let sentinel = &service.sentinels()[0];
     assert_commands_outlast(&service.url(), || sentinel.freeze(), || sentinel.resume(), &[]);
 }
 
 #[test]
-fn commands_outlast_a_stall_of_a_cluster() {
+#[ignore = "slow"]
+fn commands_outlast_a_stall_of_a_cluster_needs_extended() {
     let cluster = RedisCluster::builder().node_timeout(Duration::from_secs(15)).start();
     let freeze = || cluster.servers().iter().for_each(RedisServer::freeze);
     let resume = || cluster.servers().iter().for_each(RedisServer::resume);
@@ -93,7 +96,7 @@ fn an_unrelated_frozen_primary_delays_nothing() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn commands_outlast_a_stall_needs_postgres() {
+fn commands_outlast_a_stall_needs_extended_needs_postgres() {
     let server = Postgres::start();
     assert_commands_outlast(&server.url(), || server.freeze(), || server.thaw(), &["init"]);
 }

@@ -124,7 +124,8 @@ fn max_hold_sends_term_and_exits_79() {
 
 /// The unit tests of `runner::lease` check the exact schedule on a manual clock.
 #[test]
-fn max_hold_allows_a_clean_up_after_an_ignored_outage() {
+#[ignore = "slow"]
+fn max_hold_allows_a_clean_up_after_an_ignored_outage_needs_extended() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
     let script = "trap 'sleep 0.5; echo cleaned > log; exit' TERM; echo inside; \

@@ -7,7 +7,8 @@ use crate::support::Fixture;
 const LABEL: &str = "nightly export, 100% ü=é";
 
 #[test]
-fn label_is_shown_for_every_kind_of_holder() {
+#[ignore = "slow"]
+fn label_is_shown_for_every_kind_of_holder_needs_extended() {
     let server = RedisServer::start();
     for fixture in [Fixture::new(), Fixture::on(&server)] {
         let script = "fencelock show $FENCELOCK_NAME; fencelock ls $FENCELOCK_NAME";

@@ -49,7 +49,8 @@ fn self_releasing_script(code: u8) -> String {
 }
 
 #[test]
-fn command_continues_after_releasing_its_own_lock() {
+#[ignore = "slow"]
+fn command_continues_after_releasing_its_own_lock_needs_extended() {
     let server = RedisServer::start();
     for (fixture, flag) in
         [(Fixture::new(), "term"), (Fixture::on(&server), "term"), (Fixture::on(&server), "ignore")]

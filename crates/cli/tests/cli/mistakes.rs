@@ -29,7 +29,8 @@ fn an_unexpanded_variable_in_a_store_path_warns() {
 }
 
 #[test]
-fn a_lock_of_another_library_is_mentioned_without_a_dialect() {
+#[ignore = "slow"]
+fn a_lock_of_another_library_is_mentioned_without_a_dialect_needs_extended() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let urls = servers.each_ref().map(RedisServer::url);
     for dialect in ["redisson", "symfony"] {

@@ -120,12 +120,14 @@ fn script_dies_of_a_failed_health_check() {
 }
 
 #[test]
-fn script_dies_at_max_hold() {
+#[ignore = "slow"]
+fn script_dies_at_max_hold_needs_extended() {
     Job::start(&["run", "--max-hold=10s"], SCRIPT_DIES).assert_one_term_each();
 }
 
 #[test]
-fn script_dies_of_a_revoke_and_a_term_ends_the_wait_for_a_detached_tool() {
+#[ignore = "slow"]
+fn script_dies_of_a_revoke_and_a_term_ends_the_wait_for_a_detached_tool_needs_extended() {
     let mut job = Job::start(RUN, SCRIPT_DIES);
     job.stop(Cause::Revoke);
     job.wait_for("detached");
@@ -142,7 +144,8 @@ fn workers_get_their_term_when_a_command_that_had_its_own_exits() {
 }
 
 #[test]
-fn leftover_of_a_finished_script_gets_no_second_term_from_a_stop() {
+#[ignore = "slow"]
+fn leftover_of_a_finished_script_gets_no_second_term_from_a_stop_needs_extended() {
     let script = "sh tool grouped & until [ -s grouped.pid ]; do sleep 0.02; done";
     let mut job = Job::start(RUN, script);
     job.wait_for("grouped");
@@ -331,7 +334,8 @@ fn loss_reaches_the_next_step_of_a_detached_script() {
 }
 
 #[test]
-fn on_linux_loss_reaches_a_tool_that_has_replaced_its_script() {
+#[ignore = "slow"]
+fn on_linux_loss_reaches_a_tool_that_has_replaced_its_script_needs_extended() {
     // The copy is another executable, even where `sh` is Bash.
     let script = r#"cp "$(command -v bash)" .; exec sh steps 'exec ./bash tool late'"#;
     for target in ["--forward-to=group", "--forward-to=command"] {

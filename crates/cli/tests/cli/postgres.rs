@@ -240,7 +240,7 @@ fn a_fallback_to_plain_text_is_reported_needs_postgres() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn request_timeout_allows_a_slow_commit_needs_postgres() {
+fn request_timeout_allows_a_slow_commit_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let fixture = Fixture::at(&format!("{}?request_timeout=30s", server.url()));
     assert_eq!(fixture.run(["init"]).code, 0);

@@ -41,7 +41,8 @@ fn bounded(fixture: &Fixture, words: &[&str]) -> Finished {
 }
 
 #[test]
-fn commands_work_with_one_of_three_down() {
+#[ignore = "slow"]
+fn commands_work_with_one_of_three_down_needs_extended() {
     let servers = servers(3);
     let fixture = fixture(&servers);
     servers[1].kill();
@@ -99,7 +100,8 @@ fn command_receives_all_stores_and_increasing_tokens() {
 }
 
 #[test]
-fn majority_down_exits_69_and_names_each_node() {
+#[ignore = "slow"]
+fn majority_down_exits_69_and_names_each_node_needs_extended() {
     let servers = servers(5);
     let token = fixture(&servers).acquire(&["held", "--ttl", "1m"]);
     let fixture = with_default_timeouts(&servers);
@@ -131,7 +133,8 @@ fn majority_down_exits_69_and_names_each_node() {
 /// Two of three servers restart empty. The waiter reports the quarantine once, although its
 /// remaining time changes, and acquires the lock after `init`.
 #[test]
-fn waiter_reports_a_restarted_majority_once() {
+#[ignore = "slow"]
+fn waiter_reports_a_restarted_majority_once_needs_extended() {
     let servers = servers(3);
     let fixture = fixture(&servers);
     for server in &servers[..2] {
@@ -158,7 +161,8 @@ fn waiter_reports_a_restarted_majority_once() {
 }
 
 #[test]
-fn minority_failure_does_not_stop_the_command() {
+#[ignore = "slow"]
+fn minority_failure_does_not_stop_the_command_needs_extended() {
     let servers = servers(5);
     let fixture = fixture(&servers);
     let mut holder = fixture.hold(&["job", "--ttl", "2s"]);
@@ -244,7 +248,8 @@ fn invalid_quorum_is_refused_before_connecting() {
 }
 
 #[test]
-fn password_file_has_one_line_or_one_per_store() {
+#[ignore = "slow"]
+fn password_file_has_one_line_or_one_per_store_needs_extended() {
     let passwords = ["p/w@0", "p w:1", "p%2"];
     let start =
         |password: &str| RedisServer::builder().password(&format!("\"{password}\"")).start();
@@ -304,7 +309,8 @@ fn duration_above_max_ttl_is_refused_before_connecting() {
 }
 
 #[test]
-fn error_names_each_node_once_without_passwords() {
+#[ignore = "slow"]
+fn error_names_each_node_once_without_passwords_needs_extended() {
     let open = RedisServer::start();
     let closed = RedisServer::builder().password("s3cret-one").start();
     let gone = RedisServer::start();
@@ -361,7 +367,8 @@ fn longer_max_ttl_must_match_init() {
 }
 
 #[test]
-fn uninitialised_quorum_suggests_init() {
+#[ignore = "slow"]
+fn uninitialised_quorum_suggests_init_needs_extended() {
     let young: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let fixture = fixture(&young);
     // Avoid `-n`: on a busy machine, one attempt can end before all three nodes are connected.

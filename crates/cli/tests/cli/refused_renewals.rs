@@ -88,13 +88,15 @@ fn check_both_password_sources(servers: &[RedisServer], url: &str) {
 }
 
 #[test]
-fn only_a_fixed_password_ends_elect_on_one_server() {
+#[ignore = "slow"]
+fn only_a_fixed_password_ends_elect_on_one_server_needs_extended() {
     let (_, servers, url) = single_server("native");
     check_both_password_sources(&servers, &url);
 }
 
 #[test]
-fn only_a_fixed_password_ends_elect_with_sentinel() {
+#[ignore = "slow"]
+fn only_a_fixed_password_ends_elect_with_sentinel_needs_extended() {
     let primary = RedisServer::start();
     let monitor = format!("monitor main 127.0.0.1 {} 1", primary.port());
     let sentinel = RedisServer::builder().sentinel().config("sentinel", &monitor).start();
@@ -103,13 +105,15 @@ fn only_a_fixed_password_ends_elect_with_sentinel() {
 }
 
 #[test]
-fn only_a_fixed_password_ends_elect_on_a_cluster() {
+#[ignore = "slow"]
+fn only_a_fixed_password_ends_elect_on_a_cluster_needs_extended() {
     let cluster = RedisCluster::start();
     check_both_password_sources(cluster.servers(), &format!("{}?{PATIENT}", cluster.url()));
 }
 
 #[test]
-fn only_a_fixed_password_ends_elect_on_a_quorum() {
+#[ignore = "slow"]
+fn only_a_fixed_password_ends_elect_on_a_quorum_needs_extended() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let urls = servers.each_ref().map(|server| format!("{}?{PATIENT}", server.url())).join(" ");
     assert_eq!(Fixture::at(&urls).run(["init", "-q"]).code, 0);
@@ -118,7 +122,7 @@ fn only_a_fixed_password_ends_elect_on_a_quorum() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn only_a_fixed_password_ends_elect_needs_postgres() {
+fn only_a_fixed_password_ends_elect_needs_extended_needs_postgres() {
     let server = Postgres::builder().hba("host all app samehost password").start();
     server.sql("CREATE ROLE app LOGIN SUPERUSER");
     let fixture = Fixture::at(&server.url()).set("FENCELOCK_WAIT", "30s");
@@ -178,7 +182,8 @@ fn polling_rival_wins_during_the_pause() {
 }
 
 #[test]
-fn password_file_is_retried_after_a_short_claim() {
+#[ignore = "slow"]
+fn password_file_is_retried_after_a_short_claim_needs_extended() {
     let (fixture, servers, url) = single_server("native");
     let flags = [&FROM_FILE[..], &["--claim=2s"]].concat();
     assert_pauses_and_recovers(&fixture, stale_on_redis(&fixture, &servers, &url, &flags));
@@ -254,7 +259,8 @@ fn refusal_that_ends_with_the_term_does_not_end_elect() {
 }
 
 #[test]
-fn outage_causes_no_pause() {
+#[ignore = "slow"]
+fn outage_causes_no_pause_needs_extended() {
     let (fixture, [server], url) = single_server(POLLING);
     let mut leader = candidate(&fixture, "healthy", &url, &[]);
     await_terms(&fixture, 1);

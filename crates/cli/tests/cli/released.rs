@@ -207,55 +207,64 @@ async fn check(release: Release, store: &str, url: &str, tickets: &[&str]) {
 }
 
 #[tokio::test]
-async fn redis_records_of_0_1_0_are_fully_read() {
+#[ignore = "slow"]
+async fn redis_records_of_0_1_0_are_fully_read_needs_extended() {
     let server = V0_1_0.redis();
     check(V0_1_0, "redis", &server.url(), &["ticket"]).await;
 }
 
 #[tokio::test]
-async fn redis_records_of_0_1_1_are_fully_read() {
+#[ignore = "slow"]
+async fn redis_records_of_0_1_1_are_fully_read_needs_extended() {
     let server = V0_1_1.redis();
     check(V0_1_1, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
-async fn redis_records_of_0_1_2_are_fully_read() {
+#[ignore = "slow"]
+async fn redis_records_of_0_1_2_are_fully_read_needs_extended() {
     let server = V0_1_2.redis();
     check(V0_1_2, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
-async fn redis_records_of_0_1_3_are_fully_read() {
+#[ignore = "slow"]
+async fn redis_records_of_0_1_3_are_fully_read_needs_extended() {
     let server = V0_1_3.redis();
     check(V0_1_3, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
-async fn redis_records_of_0_1_4_are_fully_read() {
+#[ignore = "slow"]
+async fn redis_records_of_0_1_4_are_fully_read_needs_extended() {
     let server = V0_1_4.redis();
     check(V0_1_4, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
-async fn redis_records_of_0_1_5_are_fully_read() {
+#[ignore = "slow"]
+async fn redis_records_of_0_1_5_are_fully_read_needs_extended() {
     let server = V0_1_5.redis();
     check(V0_1_5, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
-async fn redis_records_of_0_1_6_are_fully_read() {
+#[ignore = "slow"]
+async fn redis_records_of_0_1_6_are_fully_read_needs_extended() {
     let server = V0_1_6.redis();
     check(V0_1_6, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
-async fn redis_records_of_0_1_7_are_fully_read() {
+#[ignore = "slow"]
+async fn redis_records_of_0_1_7_are_fully_read_needs_extended() {
     let server = V0_1_7.redis();
     check(V0_1_7, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
-async fn redis_records_of_0_1_8_are_fully_read() {
+#[ignore = "slow"]
+async fn redis_records_of_0_1_8_are_fully_read_needs_extended() {
     let server = V0_1_8.redis();
     check(V0_1_8, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
 }
@@ -268,43 +277,43 @@ async fn redis_records_of_0_1_9_are_fully_read() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_2_is_fully_read_needs_postgres() {
+async fn table_of_0_1_2_is_fully_read_needs_extended_needs_postgres() {
     check_table(V0_1_2, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_3_is_fully_read_needs_postgres() {
+async fn table_of_0_1_3_is_fully_read_needs_extended_needs_postgres() {
     check_table(V0_1_3, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_4_is_fully_read_needs_postgres() {
+async fn table_of_0_1_4_is_fully_read_needs_extended_needs_postgres() {
     check_table(V0_1_4, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_5_is_fully_read_needs_postgres() {
+async fn table_of_0_1_5_is_fully_read_needs_extended_needs_postgres() {
     check_table(V0_1_5, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_6_is_fully_read_needs_postgres() {
+async fn table_of_0_1_6_is_fully_read_needs_extended_needs_postgres() {
     check_table(V0_1_6, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_7_is_fully_read_needs_postgres() {
+async fn table_of_0_1_7_is_fully_read_needs_extended_needs_postgres() {
     check_table(V0_1_7, &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_8_is_fully_read_needs_postgres() {
+async fn table_of_0_1_8_is_fully_read_needs_extended_needs_postgres() {
     check_table(V0_1_8, &["ticket", "ticket-chosen"]).await;
 }
 
@@ -325,13 +334,15 @@ async fn check_table(release: Release, tickets: &[&str]) {
 }
 
 #[tokio::test]
-async fn sqlite_file_of_0_1_0_is_fully_read() {
+#[ignore = "slow"]
+async fn sqlite_file_of_0_1_0_is_fully_read_needs_extended() {
     let folder = tempfile::tempdir().unwrap();
     check(V0_1_0, "sqlite", &V0_1_0.sqlite(folder.path()), &["ticket"]).await;
 }
 
 #[tokio::test]
-async fn sqlite_file_of_0_1_1_is_fully_read() {
+#[ignore = "slow"]
+async fn sqlite_file_of_0_1_1_is_fully_read_needs_extended() {
     let folder = tempfile::tempdir().unwrap();
     check(V0_1_1, "sqlite", &V0_1_1.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
 }
@@ -349,7 +360,8 @@ async fn sqlite_file_of_0_1_3_is_fully_read() {
 }
 
 #[tokio::test]
-async fn sqlite_file_of_0_1_4_is_fully_read() {
+#[ignore = "slow"]
+async fn sqlite_file_of_0_1_4_is_fully_read_needs_extended() {
     let folder = tempfile::tempdir().unwrap();
     check(V0_1_4, "sqlite", &V0_1_4.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
 }
@@ -361,7 +373,8 @@ async fn sqlite_file_of_0_1_5_is_fully_read() {
 }
 
 #[tokio::test]
-async fn sqlite_file_of_0_1_6_is_fully_read() {
+#[ignore = "slow"]
+async fn sqlite_file_of_0_1_6_is_fully_read_needs_extended() {
     let folder = tempfile::tempdir().unwrap();
     check(V0_1_6, "sqlite", &V0_1_6.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
 }

@@ -49,7 +49,8 @@ fn command_killed_by_term_exits_143() {
 }
 
 #[test]
-fn without_kill_the_command_gets_only_one_term() {
+#[ignore = "slow"]
+fn without_kill_the_command_gets_only_one_term_needs_extended() {
     let (_server, fixtures) = each_store();
     for fixture in fixtures {
         let mut run = start(&fixture, &["--grace", "50ms"], IGNORES_TERM);
@@ -115,7 +116,8 @@ fn free_lock_succeeds() {
 }
 
 #[test]
-fn unattended_lock_is_refused() {
+#[ignore = "slow"]
+fn unattended_lock_is_refused_needs_extended() {
     let (_server, fixtures) = each_store();
     for fixture in fixtures {
         let token = fixture.acquire(&["job", "--ttl", "60s"]);
@@ -148,7 +150,8 @@ fn foreign_values_and_other_dialects_are_refused() {
 }
 
 #[test]
-fn waiters_are_counted() {
+#[ignore = "slow"]
+fn waiters_are_counted_needs_extended() {
     let (_server, fixtures) = each_store();
     for fixture in fixtures {
         let mut run = start(&fixture, &[], EXITS_ON_TERM);

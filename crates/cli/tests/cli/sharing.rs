@@ -186,7 +186,8 @@ fn revoke_reports_unattended_readers() {
 }
 
 #[test]
-fn force_released_holders_exit_79() {
+#[ignore = "slow"]
+fn force_released_holders_exit_79_needs_extended() {
     let (_server, fixtures) = each_store();
     for fixture in fixtures {
         let script = "trap '' TERM; echo inside; while :; do sleep 0.01; done";
@@ -226,7 +227,8 @@ fn hold_limits_apply_to_shares() {
 }
 
 #[test]
-fn killed_wrapper_frees_its_permit() {
+#[ignore = "slow"]
+fn killed_wrapper_frees_its_permit_needs_extended() {
     let (_server, fixtures) = each_store();
     for fixture in fixtures {
         let flags = ["job", "--limit", "2", "--ttl", "5s"];

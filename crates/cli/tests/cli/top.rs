@@ -87,7 +87,7 @@ fn locks_can_be_sorted_filtered_and_inspected_needs_tmux() {
 
 #[test]
 #[ignore = "needs tmux"]
-fn details_follow_the_waiters_of_the_open_lock_needs_tmux() {
+fn details_follow_the_waiters_of_the_open_lock_needs_extended_needs_tmux() {
     let server = RedisServer::start();
     for fixture in [Fixture::new(), Fixture::on(&server)] {
         let token = fixture.acquire(&["job", "--ttl=1h"]);
@@ -152,7 +152,7 @@ fn names_and_metadata_are_printed_as_text_needs_tmux() {
 
 #[test]
 #[ignore = "needs tmux"]
-fn actions_need_confirmation_and_spare_a_newer_holder_needs_tmux() {
+fn actions_need_confirmation_and_spare_a_newer_holder_needs_extended_needs_tmux() {
     let servers = [(); 4].map(|()| RedisServer::start());
     let urls: Vec<_> = servers[1..].iter().map(RedisServer::url).collect();
     let quorum = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
@@ -180,7 +180,7 @@ fn actions_need_confirmation_and_spare_a_newer_holder_needs_tmux() {
 
 #[test]
 #[ignore = "needs tmux"]
-fn an_outage_is_marked_and_other_dialects_are_read_only_needs_tmux() {
+fn an_outage_is_marked_and_other_dialects_are_read_only_needs_extended_needs_tmux() {
     let server = RedisServer::start();
     server.cli(&["SET", "job", "token"]);
     let fixture = Fixture::at(&server.url());
@@ -225,7 +225,7 @@ fn top_needs_a_terminal() {
 
 #[test]
 #[ignore = "needs tmux"]
-fn ls_shows_progress_during_a_long_scan_needs_tmux() {
+fn ls_shows_progress_during_a_long_scan_needs_extended_needs_tmux() {
     let server = RedisServer::start();
     server.cli(&["EVAL", "for i = 1, 100000 do redis.call('SET', 'k' .. i, 1) end", "0"]);
     let proxy = Proxy::start(&server);

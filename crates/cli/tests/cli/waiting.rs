@@ -130,7 +130,8 @@ fn wait_ends_on_time_during_an_outage() {
 
 /// This takes half a minute, because the command line has no setting for the interval.
 #[test]
-fn log_of_a_long_wait_names_the_current_holder() {
+#[ignore = "slow"]
+fn log_of_a_long_wait_names_the_current_holder_needs_extended() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
     let first = fixture.acquire(&["b", "--ttl", "10m", "--label", "first"]);

@@ -80,7 +80,8 @@ impl<'a> Contest<'a> {
 
 /// Moves the slot three times, or twenty times with eight processes in a soak run.
 #[test]
-fn slot_migration_loses_no_updates() {
+#[ignore = "slow"]
+fn slot_migration_loses_no_updates_needs_extended() {
     let _serial = serial();
     let (moves, processes) = if is_soak() { (20, 8) } else { (3, 4) };
     let cluster = RedisCluster::start();

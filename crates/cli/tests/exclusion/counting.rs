@@ -50,7 +50,8 @@ fn redis_loses_no_updates() {
 }
 
 #[test]
-fn plain_dialect_loses_no_updates() {
+#[ignore = "slow"]
+fn plain_dialect_loses_no_updates_needs_extended() {
     let server = RedisServer::start();
     count(&Fixture::on(&server), 10, 20, "--dialect plain");
 }

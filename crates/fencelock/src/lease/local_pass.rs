@@ -24,7 +24,7 @@
 //! Unused tokens push the sequence ahead of the clock, so the next lease's range is cut to twice
 //! this lease's passes, rounded up to a power of two. An empty local queue forgets its range.
 //!
-//! See the tests `passes_need_no_requests_and_yield_to_other_clients`,
+//! See the tests `passes_need_no_requests_and_yield_to_other_clients_needs_extended`,
 //! `range_of_tokens_doubles_to_its_limit_during_a_lease_needs_extended`,
 //! `next_lease_gets_a_larger_range_after_the_tokens_ran_out_needs_extended` and
 //! `unused_tokens_do_not_add_up_ahead_of_the_clock`.

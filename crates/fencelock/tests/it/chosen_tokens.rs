@@ -79,7 +79,8 @@ async fn retake_replaces_the_holder_its_metadata_and_its_ttl() {
 }
 
 #[tokio::test]
-async fn retake_works_on_a_cluster() {
+#[ignore = "slow"]
+async fn retake_works_on_a_cluster_needs_extended() {
     let cluster = RedisCluster::start();
     for dialect in ["native", "redislock", "redislock-fenced"] {
         check_retake(Client::builder(cluster.url()).dialect(dialect).build().unwrap()).await;

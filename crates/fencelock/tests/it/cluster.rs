@@ -76,7 +76,8 @@ async fn set_raises_the_fencing_token_of_every_name() {
 }
 
 #[tokio::test]
-async fn busy_member_leaves_nothing_behind() {
+#[ignore = "slow"]
+async fn busy_member_leaves_nothing_behind_needs_extended() {
     let cluster = RedisCluster::start();
     let locks = client(&cluster).await;
     for busy in NAMES {
@@ -93,7 +94,8 @@ async fn busy_member_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn set_is_lost_with_any_of_its_members() {
+#[ignore = "slow"]
+async fn set_is_lost_with_any_of_its_members_needs_extended() {
     let cluster = RedisCluster::start();
     let locks = client(&cluster).await;
     for taken in NAMES {

@@ -204,7 +204,8 @@ async fn inspect_list_and_force_release_report_the_holder() {
 }
 
 #[tokio::test]
-async fn list_returns_all_pages() {
+#[ignore = "slow"]
+async fn list_returns_all_pages_needs_extended() {
     let sim = Simulation::new();
     let mut guards = Vec::new();
     for n in 0..2_345 {
@@ -301,7 +302,8 @@ async fn on_busy_is_called_once_per_holder() {
 }
 
 #[tokio::test]
-async fn outage_callback_reports_errors_and_recovery() {
+#[ignore = "slow"]
+async fn outage_callback_reports_errors_and_recovery_needs_extended() {
     let sim = Simulation::connected().await;
     let holder = take(sim.other().mutex("job")).await;
     let reported: Arc<Mutex<Vec<Option<ErrorKind>>>> = Arc::default();

@@ -91,7 +91,8 @@ async fn min_hold_does_not_outlast_a_killed_holders_ttl() {
 }
 
 #[tokio::test]
-async fn min_hold_requests_are_retried() {
+#[ignore = "slow"]
+async fn min_hold_requests_are_retried_needs_extended() {
     for (verb, fault) in [
         (Operation::Renew, Fault::Fail(StoreErrorKind::Unavailable)),
         (Operation::Renew, Fault::LostReply),
@@ -282,7 +283,8 @@ async fn max_hold_cancels_scoped_work() {
 }
 
 #[tokio::test]
-async fn forgotten_guard_is_released_at_max_hold() {
+#[ignore = "slow"]
+async fn forgotten_guard_is_released_at_max_hold_needs_extended() {
     let sim = Simulation::new();
     let start = sim.clock.now();
     let guard = take(sim.mutex("job").ttl(secs(3)).max_hold(secs(10))).await;
@@ -321,7 +323,8 @@ async fn max_hold_unblocks_local_waiters() {
 }
 
 #[tokio::test]
-async fn missing_progress_stops_renewals() {
+#[ignore = "slow"]
+async fn missing_progress_stops_renewals_needs_extended() {
     let sim = Simulation::new();
     let start = sim.clock.now();
     let guard = take(sim.mutex("job").ttl(secs(9)).progress_within(secs(10))).await;

@@ -154,7 +154,7 @@ async fn lease_survives(ttl: u64, count: u32, seconds: u32) {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn lease_survives_a_commit_that_hangs_needs_postgres() {
+async fn lease_survives_a_commit_that_hangs_needs_extended_needs_postgres() {
     lease_survives(12, 1, 600).await;
 }
 
@@ -192,7 +192,7 @@ async fn explicit_renewal_outlasts_its_first_slow_commit_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn short_lease_survives_the_hanging_renewal_of_a_long_one_needs_postgres() {
+async fn short_lease_survives_the_hanging_renewal_of_a_long_one_needs_extended_needs_postgres() {
     let (server, ttl) = (Postgres::start(), Duration::from_secs(12));
     let client = builder(&server.url()).build().unwrap();
     let long = client.mutex("long").ttl(ttl * 300).lock().await.unwrap();

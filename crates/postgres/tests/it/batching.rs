@@ -94,7 +94,8 @@ async fn a_stuck_row_does_not_fail_the_other_renewals_of_its_batch_needs_postgre
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn requests_for_a_stuck_row_wait_in_order_while_others_proceed_needs_postgres() {
+async fn requests_for_a_stuck_row_wait_in_order_while_others_proceed_needs_extended_needs_postgres()
+{
     let server = Postgres::start();
     let store = store(&server.url());
     assert_eq!(release(&store, "stuck", take(&store, "stuck").await.0).await, Released::Held);
@@ -179,7 +180,7 @@ async fn a_lease_starts_after_the_wait_for_its_row_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn reads_of_a_locked_table_leave_no_backend_waiting_needs_postgres() {
+async fn reads_of_a_locked_table_leave_no_backend_waiting_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let store = store(&server.url());
     let _ = take(&store, "job").await;

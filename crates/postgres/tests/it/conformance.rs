@@ -119,7 +119,7 @@ fn random_sequences_match_the_lock_table_needs_postgres() {
 
 #[test]
 #[ignore = "needs PgBouncer"]
-fn random_sequences_match_the_lock_table_needs_pgbouncer() {
+fn random_sequences_match_the_lock_table_needs_extended_needs_pgbouncer() {
     compare_with_lock_table(&Schemas::behind_pgbouncer());
 }
 

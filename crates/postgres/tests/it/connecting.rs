@@ -84,7 +84,7 @@ async fn names_are_percent_decoded_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn closed_silent_and_standby_hosts_are_skipped_needs_postgres() {
+async fn closed_silent_and_standby_hosts_are_skipped_needs_extended_needs_postgres() {
     let primary = Postgres::start();
     let (standby, closed) = (primary.standby("second"), ReservedPort::random());
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();

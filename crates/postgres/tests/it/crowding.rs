@@ -25,7 +25,7 @@ fn server_with(limit: &str) -> (Postgres, String) {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_waiter_leaves_the_last_connection_to_a_holder_needs_postgres() {
+async fn a_waiter_leaves_the_last_connection_to_a_holder_needs_extended_needs_postgres() {
     for limit in [
         "ALTER ROLE app CONNECTION LIMIT 3",
         "ALTER DATABASE shop CONNECTION LIMIT 3",

@@ -48,7 +48,7 @@ async fn the_fixes_for_the_table_work_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn fsync_and_replication_are_reported_needs_postgres() {
+async fn fsync_and_replication_are_reported_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let _ = take(&store(&server.url()), "job").await;
     let unflushed = ("durability", Status::Warn);
@@ -93,7 +93,8 @@ async fn publications_are_reported_before_and_after_the_table_exists_needs_postg
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn other_roles_rights_are_reported_but_not_their_transactions_needs_postgres() {
+async fn other_roles_rights_are_reported_but_not_their_transactions_needs_extended_needs_postgres()
+{
     let server = sound_server().await;
     server.sql("CREATE ROLE app LOGIN; CREATE ROLE anon; GRANT ALL ON fencelock_locks TO app");
     assert!(check(&server.url(), "access").await.detail.starts_with("app can also"));
@@ -125,7 +126,7 @@ async fn a_long_transaction_is_reported_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn only_standbys_that_confirm_every_commit_count_needs_postgres() {
+async fn only_standbys_that_confirm_every_commit_count_needs_extended_needs_postgres() {
     let server = Postgres::builder().setting("wal_level", "logical").start();
     let replication = async |names: &str, states: &str| {
         server.sql(&format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'"));

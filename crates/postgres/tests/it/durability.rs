@@ -112,7 +112,7 @@ fn a_table_whose_replica_wait_was_cancelled_is_not_reported_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_grant_survives_the_promotion_of_a_synchronous_replica_needs_postgres() {
+async fn a_grant_survives_the_promotion_of_a_synchronous_replica_needs_extended_needs_postgres() {
     for path in Path::BOTH {
         survives_a_promotion(path).await;
     }
@@ -137,7 +137,7 @@ async fn survives_a_promotion(path: Path) {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_subscription_to_a_former_primary_breaks_needs_postgres() {
+async fn a_subscription_to_a_former_primary_breaks_needs_extended_needs_postgres() {
     let primary = Postgres::start();
     let replica = primary.standby("replica");
     let hosts = format!("127.0.0.1:{},127.0.0.1:{}", primary.port(), replica.port());
@@ -224,7 +224,8 @@ async fn a_grant_whose_replica_wait_was_cancelled_is_not_trusted_needs_postgres(
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn one_statement_whose_replica_wait_was_cancelled_is_not_trusted_needs_postgres() {
+async fn one_statement_whose_replica_wait_was_cancelled_is_not_trusted_needs_extended_needs_postgres()
+ {
     let (primary, replica) = synchronous_pair();
     let store = store(&primary.url());
     for call in ["insert", "acquire", "renew", "release"] {
@@ -275,7 +276,7 @@ async fn a_hand_off_whose_replica_wait_was_cancelled_is_not_announced_needs_post
 
 #[tokio::test]
 #[ignore = "needs PgBouncer"]
-async fn commits_that_wait_for_a_missing_replica_do_not_pile_up_needs_pgbouncer() {
+async fn commits_that_wait_for_a_missing_replica_do_not_pile_up_needs_extended_needs_pgbouncer() {
     let server = Postgres::start();
     require_replica(&server, "absent");
     let pooler = PgBouncer::start(&server);
@@ -350,7 +351,7 @@ async fn only_the_release_of_a_short_lease_skips_the_replica_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_slow_commit_has_until_the_deadline_needs_postgres() {
+async fn a_slow_commit_has_until_the_deadline_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let store = store(&server.url());
     let (token, _) = take(&store, "job").await;
@@ -366,7 +367,7 @@ async fn a_slow_commit_has_until_the_deadline_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_silent_connection_is_replaced_before_the_deadline_needs_postgres() {
+async fn a_silent_connection_is_replaced_before_the_deadline_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let store = store(&server.url());
     crate::support::warm_up(&store).await;
@@ -382,7 +383,7 @@ async fn a_silent_connection_is_replaced_before_the_deadline_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_hanging_commit_gives_way_to_an_urgent_renewal_needs_postgres() {
+async fn a_hanging_commit_gives_way_to_an_urgent_renewal_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let store = store(&server.url());
     let (long, short) = (take(&store, "long").await.0, take(&store, "short").await.0);

@@ -11,7 +11,7 @@ use crate::support::{acquire, enqueue, inspect, manual_store, release, soon, sto
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn unused_names_are_deleted_and_held_ones_are_kept_needs_postgres() {
+async fn unused_names_are_deleted_and_held_ones_are_kept_needs_extended_needs_postgres() {
     let (server, clock) = (Postgres::start(), ManualClock::new());
     let store = manual_store(&server.url(), &clock);
     let mut held = waiter("held", None);

@@ -20,7 +20,7 @@ fn logging_server() -> Postgres {
 
 #[tokio::test]
 #[ignore = "needs PgBouncer"]
-async fn one_of_several_simultaneous_inserts_is_granted_needs_pgbouncer() {
+async fn one_of_several_simultaneous_inserts_is_granted_needs_extended_needs_pgbouncer() {
     let server = Postgres::start();
     let pooler = PgBouncer::start(&server);
     let mut stores = Vec::new();

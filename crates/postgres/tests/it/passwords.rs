@@ -29,7 +29,7 @@ fn server(method: &str) -> (Postgres, String) {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn each_method_checks_the_password_needs_postgres() {
+async fn each_method_checks_the_password_needs_extended_needs_postgres() {
     for method in ["scram-sha-256", "md5", "password"] {
         let (server, url) = server(method);
         for right in [
@@ -94,7 +94,7 @@ async fn immediate_retry_does_not_get_the_previous_error_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn provider_may_lag_behind_a_rotation_needs_postgres() {
+async fn provider_may_lag_behind_a_rotation_needs_extended_needs_postgres() {
     let (server, _) = server("scram-sha-256");
     let current = Arc::new(Mutex::new("s3:cr@t"));
     let source = Arc::clone(&current);

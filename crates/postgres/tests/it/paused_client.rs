@@ -184,7 +184,8 @@ async fn a_locked_row_on_a_slower_route_does_not_end_the_connection_needs_postgr
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_renewal_on_a_slower_route_succeeds_once_its_row_is_unlocked_needs_postgres() {
+async fn a_renewal_on_a_slower_route_succeeds_once_its_row_is_unlocked_needs_extended_needs_postgres()
+ {
     let server = Postgres::builder().setting("log_statement", "all").start();
     let proxy = Proxy::before_stream(server.port());
     let store = store_behind(&proxy);

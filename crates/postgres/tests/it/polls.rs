@@ -21,7 +21,7 @@ fn poller() -> AcquireRequest {
 
 #[tokio::test]
 #[ignore = "needs PgBouncer"]
-async fn most_polls_only_read_and_no_entry_lapses_needs_pgbouncer() {
+async fn most_polls_only_read_and_no_entry_lapses_needs_extended_needs_pgbouncer() {
     let server = Postgres::builder().setting("log_statement", "all").start();
     let (pooler, clock) = (PgBouncer::start(&server), ManualClock::new());
     let store = manual_store(&pooler.url(), &clock);

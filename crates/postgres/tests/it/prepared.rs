@@ -113,7 +113,7 @@ async fn tokens_stay_out_of_the_drivers_log_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_plan_for_a_tiny_table_uses_the_index_needs_postgres() {
+async fn a_plan_for_a_tiny_table_uses_the_index_needs_extended_needs_postgres() {
     let server = Postgres::builder().setting("autovacuum", "off").start();
     let store = store(&server.url());
     let _ = take(&store, "first").await;
@@ -149,7 +149,7 @@ async fn nothing_is_prepared_through_a_pooler_needs_pgbouncer() {
 
 #[tokio::test]
 #[ignore = "needs PgBouncer"]
-async fn a_pooler_that_was_taken_for_a_server_fails_no_request_needs_pgbouncer() {
+async fn a_pooler_that_was_taken_for_a_server_fails_no_request_needs_extended_needs_pgbouncer() {
     let server = Postgres::builder().setting("log_statement", "all").start();
     let mut settings = vec!["default_pool_size = 1"];
     // Older versions lack the setting, and behave as if it were 0.

@@ -166,7 +166,7 @@ async fn only_a_poolers_syntax_error_blames_the_pooler() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn allow_tries_tls_after_any_refusal_needs_postgres() {
+async fn allow_tries_tls_after_any_refusal_needs_extended_needs_postgres() {
     let server = Postgres::builder().tls(&Authority::new().issue()).start();
     for (code, words) in [
         ("08P01", "SSL is required"),

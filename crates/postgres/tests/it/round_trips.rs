@@ -75,7 +75,7 @@ async fn requests_take_the_expected_round_trips_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn distant_requests_take_the_expected_round_trips_needs_postgres() {
+async fn distant_requests_take_the_expected_round_trips_needs_extended_needs_postgres() {
     let server = Postgres::builder().setting("log_statement", "all").start();
     let proxy = Proxy::before_stream(server.port());
     proxy.delay_replies(Duration::from_millis(11));

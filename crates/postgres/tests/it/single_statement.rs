@@ -18,7 +18,8 @@ async fn renew(store: &PostgresStore, token: fencelock_core::Token) -> Renewed {
 
 #[tokio::test]
 #[ignore = "needs PgBouncer"]
-async fn an_uncontended_lock_takes_one_round_trip_for_each_request_needs_pgbouncer() {
+async fn an_uncontended_lock_takes_one_round_trip_for_each_request_needs_extended_needs_pgbouncer()
+{
     let server = Postgres::builder().setting("log_statement", "all").start();
     let pooler = PgBouncer::start(&server);
     for url in [server.url(), pooler.url()] {
@@ -53,7 +54,7 @@ async fn a_wraparound_warning_is_no_cancelled_commit_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn the_reported_time_is_what_remains_in_the_table_needs_postgres() {
+async fn the_reported_time_is_what_remains_in_the_table_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let store = store(&server.url());
     let assert_ends = |at: Option<fencelock_core::StoreTime>, remaining: Duration| {

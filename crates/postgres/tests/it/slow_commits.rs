@@ -63,6 +63,6 @@ async fn a_slow_commit_of_several_renewals_keeps_its_connection_needs_postgres()
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_hanging_commit_of_a_renewal_loses_its_connection_needs_postgres() {
+async fn a_hanging_commit_of_a_renewal_loses_its_connection_needs_extended_needs_postgres() {
     assert_ne!(reconnections(&["job"], 600).await, 0);
 }

@@ -22,7 +22,7 @@ fn documented(text: &str) -> &'static str {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn racing_clients_create_it_once_without_errors_needs_postgres() {
+async fn racing_clients_create_it_once_without_errors_needs_extended_needs_postgres() {
     let server = Postgres::start();
     for round in 0..4 {
         let url = format!("{}?schema=round{round}", server.url());
@@ -63,7 +63,7 @@ async fn operations_that_store_nothing_do_not_create_it_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn the_documented_definition_and_privileges_suffice_needs_postgres() {
+async fn the_documented_definition_and_privileges_suffice_needs_extended_needs_postgres() {
     let server = Postgres::start();
     server.sql("CREATE ROLE app LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC");
     let app = store(&format!("{}?user=app&schema=fencelock", server.url()));
@@ -119,7 +119,7 @@ async fn the_documented_backup_has_the_table_but_no_lease_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_newer_layout_is_refused_even_on_an_open_connection_needs_postgres() {
+async fn a_newer_layout_is_refused_even_on_an_open_connection_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let (connected, prepared) = (store(&server.url()), store(&server.url()));
     let _ = take(&connected, "first").await;
@@ -180,7 +180,7 @@ async fn a_dropped_table_is_created_again_and_fencing_tokens_grow_needs_postgres
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn names_metadata_and_the_schema_stay_text_needs_postgres() {
+async fn names_metadata_and_the_schema_stay_text_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let text = "a\"; DROP TABLE x; --'$1\\ é";
     let schema = percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC);
@@ -224,7 +224,7 @@ async fn a_trigger_that_drops_writes_is_an_error_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn an_initialised_subscriber_can_copy_the_table_needs_postgres() {
+async fn an_initialised_subscriber_can_copy_the_table_needs_extended_needs_postgres() {
     let publisher = Postgres::builder().setting("wal_level", "logical").start();
     let subscriber = Postgres::start();
     for server in [&subscriber, &publisher] {

@@ -73,7 +73,7 @@ async fn expired_certificate_is_rejected_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn allow_and_prefer_follow_pg_hba_needs_postgres() {
+async fn allow_and_prefer_follow_pg_hba_needs_extended_needs_postgres() {
     let authority = Authority::new();
     let server = (Postgres::builder().tls(&authority.issue()))
         .hba("hostnossl all secure samehost reject")
@@ -86,7 +86,7 @@ async fn allow_and_prefer_follow_pg_hba_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn channel_binding_needs_tls_and_scram_needs_postgres() {
+async fn channel_binding_needs_tls_and_scram_needs_extended_needs_postgres() {
     let authority = Authority::new();
     let server = Postgres::builder()
         .tls(&authority.issue())
@@ -130,7 +130,7 @@ fn openssl(folder: &Path, arguments: &str) {
 /// Such certificates have a common name but no alternative names, and may be of X.509 version 1.
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn certificates_from_plain_openssl_work_needs_postgres() {
+async fn certificates_from_plain_openssl_work_needs_extended_needs_postgres() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let files = |name: &str| Certificate {

@@ -33,7 +33,8 @@ async fn a_client_uses_one_connection_for_any_number_of_waiters_needs_postgres()
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_lost_connection_breaks_its_subscription_and_skips_its_waiter_needs_postgres() {
+async fn a_lost_connection_breaks_its_subscription_and_skips_its_waiter_needs_extended_needs_postgres()
+ {
     let server = Postgres::start();
     let store = store(&server.url());
     let (holder, _) = take(&store, "job").await;
@@ -62,7 +63,7 @@ fn a_subscription_ends_with_its_runtime_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PgBouncer"]
-async fn a_pooler_is_detected_and_keeps_no_session_state_needs_pgbouncer() {
+async fn a_pooler_is_detected_and_keeps_no_session_state_needs_extended_needs_pgbouncer() {
     let server = Postgres::builder().setting("log_statement", "all").start();
     for round_robin in ["server_round_robin = 0", "server_round_robin = 1"] {
         let pooler = PgBouncer::start_with(&server, &[round_robin]);
@@ -123,7 +124,7 @@ async fn pooled_and_direct_waiters_are_served_in_order_needs_pgbouncer() {
 
 #[tokio::test]
 #[ignore = "needs PgBouncer"]
-async fn notifications_can_bypass_a_pooler_needs_pgbouncer() {
+async fn notifications_can_bypass_a_pooler_needs_extended_needs_pgbouncer() {
     let (server, stranger) = (Postgres::start(), Postgres::start());
     let pooler = PgBouncer::start(&server);
     let notified_by =

@@ -56,6 +56,7 @@ def cancel_at(point: int, work: Coroutine) -> Generator:
                 awaited = work.send(None)
 
 
+@pytest.mark.needs_extended
 def test_cancellation_at_any_await_leaves_the_row_unlocked(orm: Orm, db: Database) -> None:
     async def is_cancelled(point: int, held: Guard) -> bool:
         try:

@@ -16,6 +16,7 @@ from .marks import POSTGRES, on, using
 from .orms import ORMS, Orm
 
 
+@pytest.mark.needs_extended
 @on(POSTGRES)
 @pytest.mark.needs_pgbouncer
 @pytest.mark.parametrize("kind", ORMS)
@@ -31,6 +32,7 @@ def test_pgbouncer_in_transaction_mode(db: Database, kind: str) -> None:
     assert db.balance() == 95
 
 
+@pytest.mark.needs_extended
 @on(POSTGRES)
 @pytest.mark.parametrize(("is_fenced", "lost"), [(True, 0), (False, 5)])
 def test_greenlets_lose_updates_only_if_unfenced(db: Database, is_fenced: bool, lost: int) -> None:

@@ -151,6 +151,7 @@ def test_second_parent_with_its_own_key_is_locked(orm: Orm, db: Database, held: 
         assert db.is_unlocked("address WHERE number = 8")
 
 
+@pytest.mark.needs_extended
 @using("django", "sqlalchemy")
 def test_blocks_on_a_parent_and_its_descendant_do_not_deadlock(
     orm: Orm, db: Database, held: Guard

@@ -82,6 +82,7 @@ def test_refusal_by_one_row_claims_no_other(orm: Orm, db: Database, held: Guard)
     assert db.balance() == 99
 
 
+@pytest.mark.needs_extended
 @using("django", "sqlalchemy")
 def test_opposite_orders_do_not_deadlock(orm: Orm, db: Database, held: Guard) -> None:
     def transfer(own: Orm, source: int) -> None:

@@ -45,7 +45,9 @@ def crossing() -> Iterator[tuple[Guard, Guard]]:
         yield older, newer
 
 
-@pytest.mark.parametrize("model", ["Account", "Savings"])
+@pytest.mark.parametrize(
+    "model", ["Account", pytest.param("Savings", marks=pytest.mark.needs_extended)]
+)
 @pytest.mark.parametrize("pair", [twins, crossing])
 def test_split_brain_admits_one_holder(orm: Orm, db: Database, pair: Callable, model: str) -> None:
     for _ in range(ROUNDS):
@@ -76,6 +78,7 @@ def isolation(request: pytest.FixtureRequest, db: Database) -> Iterator[str]:
     db.run("ALTER DATABASE orm RESET default_transaction_isolation")
 
 
+@pytest.mark.needs_extended
 @on(POSTGRES)
 @pytest.mark.parametrize("pair", [twins, crossing])
 def test_split_brain_admits_one_holder_at_each_isolation_level(

@@ -1,8 +1,7 @@
-//! Runs the store conformance suite in the main dialects. `other_dialects` covers the rest.
+//! Runs the store conformance suite in the main dialects. `extended_conformance` covers the rest.
 
 #[path = "../support/mod.rs"]
 mod support;
 
-mod cluster;
 mod harness;
 mod server;

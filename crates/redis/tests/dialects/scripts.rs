@@ -71,7 +71,8 @@ async fn run_lifecycle(store: &RedisStore, before: impl Fn()) {
 }
 
 #[tokio::test]
-async fn every_operation_works_after_a_script_flush() {
+#[ignore = "slow"]
+async fn every_operation_works_after_a_script_flush_needs_extended() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);

@@ -312,12 +312,14 @@ proptest! {
     }
 
     #[test]
-    fn queues_match_the_table(steps in prop::collection::vec(queue_step(), 20..120)) {
+    #[ignore = "slow"]
+    fn queues_match_the_table_needs_extended(steps in prop::collection::vec(queue_step(), 20..120)) {
         run(steps);
     }
 
     #[test]
-    fn shared_locks_match_the_table(
+    #[ignore = "slow"]
+    fn shared_locks_match_the_table_needs_extended(
         steps in prop::collection::vec(shared_step(), 20..120)
     ) {
         run(steps);
@@ -328,7 +330,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases() / 5, ..ProptestConfig::default() })]
 
     #[test]
-    fn locks_with_many_holders_match_the_table(steps in prop::collection::vec(many_holders_step(), 400..800)) {
+    #[ignore = "slow"]
+    fn locks_with_many_holders_match_the_table_needs_extended(steps in prop::collection::vec(many_holders_step(), 400..800)) {
         run(steps);
     }
 }

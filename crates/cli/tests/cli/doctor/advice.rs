@@ -7,7 +7,8 @@ use crate::support::LIMIT;
 use crate::support::faults::redis;
 
 #[test]
-fn fixes_survive_a_restart() {
+#[ignore = "slow"]
+fn fixes_survive_a_restart_needs_extended() {
     let app = "on >s3cret ~* &* +@all -hdel";
     let evicting =
         || durable().config("maxmemory", "1gb").config("maxmemory-policy", "allkeys-lru");
@@ -45,7 +46,8 @@ fn a_denied_select_gets_a_permission_instead_of_a_password() {
 }
 
 #[test]
-fn tls_cluster_fix_uses_host_name_and_certificates() {
+#[ignore = "slow"]
+fn tls_cluster_fix_uses_host_name_and_certificates_needs_extended() {
     let authority = Authority::new();
     let server = durable().tls(&authority.issue_for("localhost"), Some(&authority));
     let server = server.config("cluster-enabled", "yes").config("tls-cluster", "yes");

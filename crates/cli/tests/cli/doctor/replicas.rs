@@ -79,7 +79,8 @@ fn a_sentinel_in_tilt_is_found_even_if_the_url_omits_it() {
 }
 
 #[test]
-fn a_shard_that_cannot_fail_over_is_found_and_fixed() {
+#[ignore = "slow"]
+fn a_shard_that_cannot_fail_over_is_found_and_fixed_needs_extended() {
     let cluster = RedisCluster::builder().replicas(1).config("appendonly", "yes").start();
     let fixture = at(&cluster.url());
     let is_replica = |it: &&RedisServer| format!("{:?}", it.cli(&["ROLE"])).contains("slave");

@@ -38,13 +38,15 @@ fn kept_in_the_plain_dialect() {
 }
 
 #[test]
-fn kept_on_a_cluster() {
+#[ignore = "slow"]
+fn kept_on_a_cluster_needs_extended() {
     let cluster = RedisCluster::start();
     kept_until_the_command_stops(&Fixture::at(&format!("{}?{PATIENT}", cluster.url())));
 }
 
 #[test]
-fn kept_on_a_quorum() {
+#[ignore = "slow"]
+fn kept_on_a_quorum_needs_extended() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let urls = servers.each_ref().map(|server| format!("{}?{PATIENT}", server.url()));
     let fixture = Fixture::at(&urls.join(" "));

@@ -118,7 +118,8 @@ fn exclusive_lock_has_the_same_fields() {
 }
 
 #[test]
-fn each_token_renews_and_releases_its_own_share() {
+#[ignore = "slow"]
+fn each_token_renews_and_releases_its_own_share_needs_extended() {
     let (_server, fixtures) = each_store();
     for fixture in fixtures {
         for flags in [&["--shared"][..], &["--limit", "3"]] {
@@ -149,7 +150,8 @@ fn each_token_renews_and_releases_its_own_share() {
 }
 
 #[test]
-fn ls_truncates_a_long_holder_list_but_counts_it() {
+#[ignore = "slow"]
+fn ls_truncates_a_long_holder_list_but_counts_it_needs_extended() {
     let (_server, fixtures) = each_store();
     for fixture in fixtures {
         let tokens: Vec<String> = (0..18).map(|_| fixture.acquire(&["job", "--shared"])).collect();

@@ -55,7 +55,8 @@ fn dropped_guard_is_released_from_any_context() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cancelled_work_releases_its_lock() {
+#[ignore = "slow"]
+async fn cancelled_work_releases_its_lock_needs_extended() {
     for how in ["timeout", "select", "abort", "panic"] {
         let sim = Simulation::new();
         let mutex = sim.mutex("job");

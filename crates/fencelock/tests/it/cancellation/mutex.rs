@@ -99,7 +99,8 @@ async fn dropped_try_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_wait_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_wait_leaves_nothing_needs_extended() {
     at_every_await(Operation::Acquire, 3, |sim, _| {
         let mutex = sim.mutex("job").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move { drop(mutex.lock().await) })
@@ -108,7 +109,8 @@ async fn dropped_wait_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_run_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_run_leaves_nothing_needs_extended() {
     at_every_await(Operation::Acquire, 1, |sim, _| {
         let mutex = sim.mutex("job").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
@@ -119,7 +121,8 @@ async fn dropped_run_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn dropped_release_is_finished() {
+#[ignore = "slow"]
+async fn dropped_release_is_finished_needs_extended() {
     at_every_await(Operation::Release, 2, |_, guards| {
         Box::pin(async move {
             for guard in guards {

@@ -166,7 +166,8 @@ async fn panic_passes_the_lock_to_the_waiters() {
 }
 
 #[test]
-fn runtimes_of_one_process_take_turns() {
+#[ignore = "slow"]
+fn runtimes_of_one_process_take_turns_needs_extended() {
     const ROUNDS: u64 = 200;
     for store in TestStore::all() {
         let (own, other) = &store.pair();

@@ -229,7 +229,8 @@ fn long_lived(sim: &Simulation) -> Mutex {
 }
 
 #[tokio::test]
-async fn dropped_default_wait_leaves_nothing() {
+#[ignore = "slow"]
+async fn dropped_default_wait_leaves_nothing_needs_extended() {
     behind_another_client(&["job"], "job", |sim| {
         let mutex = long_lived(sim);
         Box::pin(async move { drop(mutex.lock().await) })

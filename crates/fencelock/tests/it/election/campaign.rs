@@ -60,7 +60,8 @@ async fn candidates_lead_in_arrival_order() {
 }
 
 #[tokio::test]
-async fn leader_that_cannot_renew_stops_before_the_next_is_elected() {
+#[ignore = "slow"]
+async fn leader_that_cannot_renew_stops_before_the_next_is_elected_needs_extended() {
     let sim = Simulation::connected().await;
     let leader = sim.client.election("job").ttl(secs(9)).campaign("a").await.unwrap();
     let other = sim.other().election("job");

@@ -220,7 +220,8 @@ async fn nested_campaign_fails_as_already_held() {
 }
 
 #[tokio::test]
-async fn transient_errors_are_retried_and_permanent_ones_returned() {
+#[ignore = "slow"]
+async fn transient_errors_are_retried_and_permanent_ones_returned_needs_extended() {
     let sim = Simulation::connected().await;
     let faults = [StoreErrorKind::NotAcknowledged, StoreErrorKind::Full];
     for kind in faults {

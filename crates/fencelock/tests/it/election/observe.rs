@@ -92,7 +92,8 @@ async fn shared_holders_are_not_leaders() {
 }
 
 #[tokio::test]
-async fn unchanged_leader_is_reported_once_and_polled_each_second() {
+#[ignore = "slow"]
+async fn unchanged_leader_is_reported_once_and_polled_each_second_needs_extended() {
     let sim = Simulation::connected().await;
     let election = sim.client.election("job").ttl(secs(3_600));
     let leadership = election.campaign("a").await.unwrap();
@@ -148,7 +149,8 @@ async fn expiry_of_the_leader_is_seen_before_the_next_poll() {
 }
 
 #[tokio::test]
-async fn outage_and_recovery_are_each_reported_once() {
+#[ignore = "slow"]
+async fn outage_and_recovery_are_each_reported_once_needs_extended() {
     let sim = Simulation::connected().await;
     let leadership = sim.other().election("job").ttl(secs(600)).campaign("a").await.unwrap();
     let (observation, item) = next(&sim, sim.client.election("job").observe()).await;

@@ -22,7 +22,8 @@ async fn assert_unconfirmed(lease: &TokenLease) {
 }
 
 #[tokio::test]
-async fn lease_is_owned_only_while_the_replica_confirms_it() {
+#[ignore = "slow"]
+async fn lease_is_owned_only_while_the_replica_confirms_it_needs_extended() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("expected two servers") };
     let mut leases = Vec::new();

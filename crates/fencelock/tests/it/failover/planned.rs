@@ -164,7 +164,8 @@ async fn locks_survive_with_three_sentinels() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_survive_cluster_failover() {
+#[ignore = "slow"]
+async fn locks_survive_cluster_failover_needs_extended() {
     let cluster = RedisCluster::builder().replicas(1).node_timeout(TTL / 2).start();
     let slot = cluster.slot(b"fencelock:contended");
     if cluster.primary(slot) != 0 {

@@ -71,7 +71,8 @@ async fn lock_is_not_granted_without_its_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_acknowledged_renewals_extend_validity() {
+#[ignore = "slow"]
+async fn only_acknowledged_renewals_extend_validity_needs_extended() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("expected two servers") };
     let locks = acknowledged(primary, "20s");

@@ -22,7 +22,8 @@ async fn stalling_guards(sim: &Simulation) -> Vec<Guard> {
 }
 
 #[tokio::test]
-async fn renewal_overtakes_the_releases_of_dropped_guards() {
+#[ignore = "slow"]
+async fn renewal_overtakes_the_releases_of_dropped_guards_needs_extended() {
     let sim = Simulation::connected().await;
     let bystander = take(sim.mutex("bystander").ttl(secs(2))).await;
     drop(stalling_guards(&sim).await);

@@ -24,7 +24,8 @@ async fn renewed(sim: &Simulation, guard: &Guard, by: Duration) {
 }
 
 #[tokio::test]
-async fn lease_is_renewed_however_it_was_granted() {
+#[ignore = "slow"]
+async fn lease_is_renewed_however_it_was_granted_needs_extended() {
     for how in ["at once", "after polling", "after a lost reply", "after a failure"] {
         let sim = Simulation::connected().await;
         match how {

@@ -296,7 +296,8 @@ async fn each_expiry_is_reported_exactly_at_its_deadline() {
 /// In one batch on a real server, one key has the wrong type, one is missing, and one has a very
 /// large foreign value.
 #[tokio::test]
-async fn broken_key_does_not_affect_its_batch() {
+#[ignore = "slow"]
+async fn broken_key_does_not_affect_its_batch_needs_extended() {
     let server = RedisServer::start();
     let client = Client::builder(server.url()).build().unwrap();
     let mut guards = Vec::new();

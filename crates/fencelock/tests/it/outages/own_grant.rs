@@ -112,7 +112,8 @@ async fn holder_of_another_name_is_still_reported() {
 }
 
 #[tokio::test]
-async fn holder_is_reported_again_once_the_release_has_succeeded() {
+#[ignore = "slow"]
+async fn holder_is_reported_again_once_the_release_has_succeeded_needs_extended() {
     for sim in one_store_and_a_quorum() {
         abandon_grant(&sim).await;
         end_outage(&sim);

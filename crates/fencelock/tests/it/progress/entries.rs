@@ -40,7 +40,8 @@ fn lifetimes(store: &Node) -> Vec<Duration> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_strict_waiters_reach_only_a_store_that_can_keep_their_order() {
+#[ignore = "slow"]
+async fn many_strict_waiters_reach_only_a_store_that_can_keep_their_order_needs_extended() {
     for (dialect, expected) in [("native", 1_024), ("redisson-fair", 1_024), ("plain", 16)] {
         let (store, client, _) = connected().await;
         route(&store).capabilities = TestStore::redis(dialect).client().capabilities();

@@ -222,7 +222,8 @@ async fn new_client_outlasts_a_restart_of_redis() {
 }
 
 #[tokio::test]
-async fn new_client_waits_for_the_replica_of_a_restarted_primary() {
+#[ignore = "slow"]
+async fn new_client_waits_for_the_replica_of_a_restarted_primary_needs_extended() {
     let (server, replica) = (RedisServer::builder().clock().start(), RedisServer::start());
     let url = format!("{}?replicas=1", server.url());
     let guard = RestartGuard::Uptime(secs(600));
@@ -318,7 +319,7 @@ async fn wait_ends_for_a_read_only_role_after_a_timeout_needs_extended_needs_pgb
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn explicit_wait_outlasts_refusals_after_a_full_server_needs_postgres() {
+async fn explicit_wait_outlasts_refusals_after_a_full_server_needs_extended_needs_postgres() {
     let server = Postgres::start();
     let client = after_busy_store(new_client(&crowded_role(&server))).await;
 
@@ -331,7 +332,7 @@ async fn explicit_wait_outlasts_refusals_after_a_full_server_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn new_client_outlasts_a_full_primary_beside_a_standby_needs_postgres() {
+async fn new_client_outlasts_a_full_primary_beside_a_standby_needs_extended_needs_postgres() {
     let primary = Postgres::start();
     primary.sql("CREATE ROLE app LOGIN; GRANT ALL ON SCHEMA public TO app");
     let standby = primary.standby("second");
@@ -350,7 +351,7 @@ async fn new_client_outlasts_a_full_primary_beside_a_standby_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn served_client_outlasts_a_failover_needs_postgres() {
+async fn served_client_outlasts_a_failover_needs_extended_needs_postgres() {
     let primary = Postgres::start();
     let standby = primary.standby("second");
     let hosts = format!("127.0.0.1:{},127.0.0.1:{}", primary.port(), standby.port());
@@ -383,7 +384,8 @@ async fn wait_ends_on_a_quorum_of_replicas_that_has_seemed_busy_needs_extended()
 }
 
 #[tokio::test]
-async fn new_candidate_gives_up_if_a_cluster_has_always_refused_writes() {
+#[ignore = "slow"]
+async fn new_candidate_gives_up_if_a_cluster_has_always_refused_writes_needs_extended() {
     let cluster = RedisCluster::builder().replicas(0).start();
     require_replicas(cluster.servers(), "1");
     let election = patient_client(&cluster.url()).election("job");

@@ -98,7 +98,8 @@ async fn close_waits_for_an_acquire_in_flight_and_frees_its_lock() {
 
 /// The keeper thread races with the report, so many clients try it.
 #[tokio::test]
-async fn close_reports_and_undoes_an_acquire_that_is_never_answered() {
+#[ignore = "slow"]
+async fn close_reports_and_undoes_an_acquire_that_is_never_answered_needs_extended() {
     let mut clients = JoinSet::new();
     for fault in (0..32).flat_map(|_| [Fault::HoldReply, Fault::HoldRequest]) {
         clients.spawn(async move {

@@ -161,7 +161,8 @@ fn patient(url: String) -> Client {
 }
 
 #[tokio::test]
-async fn wait_ends_on_each_frozen_redis() {
+#[ignore = "slow"]
+async fn wait_ends_on_each_frozen_redis_needs_extended() {
     let dialects = ["native", "plain", "redisson"].map(TestStore::redis);
     for store in dialects.into_iter().chain([TestStore::quorum().await]) {
         let freeze = || store.redis_servers().iter().for_each(RedisServer::freeze);

@@ -49,7 +49,8 @@ async fn won_ballot_keeps_the_copy_that_a_node_could_not_acknowledge() {
 }
 
 #[tokio::test]
-async fn lost_ballot_releases_the_copies_that_nodes_could_not_acknowledge() {
+#[ignore = "slow"]
+async fn lost_ballot_releases_the_copies_that_nodes_could_not_acknowledge_needs_extended() {
     for count in [2, 3] {
         let servers = quorum_servers(secs(60)).await;
         let locks = client(&servers, count);

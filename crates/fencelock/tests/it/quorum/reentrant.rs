@@ -31,7 +31,8 @@ async fn waiter(client: &Client, owner: &str) -> JoinHandle<ReentrantGuard> {
 }
 
 #[tokio::test]
-async fn holds_survive_data_loss_on_each_server_in_turn() {
+#[ignore = "slow"]
+async fn holds_survive_data_loss_on_each_server_in_turn_needs_extended() {
     for dialect in DIALECTS {
         let servers = quorum_servers(QuorumBuilder::MAX_TTL).await;
         let client = quorum_builder(&servers).dialect(dialect).build().unwrap();

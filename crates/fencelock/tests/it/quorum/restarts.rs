@@ -73,7 +73,9 @@ async fn server_that_is_still_connecting_can_complete_the_majority_for_a_fencing
 }
 
 #[tokio::test]
-async fn uptime_is_credited_only_to_a_server_that_started_after_its_predecessors_last_reply() {
+#[ignore = "slow"]
+async fn uptime_is_credited_only_to_a_server_that_started_after_its_predecessors_last_reply_needs_extended()
+ {
     const TTL: Duration = Duration::from_secs(2);
     let case = async |dialect: &str, is_older: bool| {
         let servers = quorum_servers(TTL).await;

@@ -38,7 +38,8 @@ fn step_runs_once_under_the_lock() {
 }
 
 #[test]
-fn busy_lock_expires_the_wait_and_skips_the_step() {
+#[ignore = "slow"]
+fn busy_lock_expires_the_wait_and_skips_the_step_needs_extended() {
     let _serial = serial();
     let pairs = BlockingPair::all();
     let held: Vec<_> = pairs.iter().map(|pair| pair.taken_by_other("job")).collect();

@@ -34,7 +34,8 @@ async fn latch_expires_one_ttl_after_its_last_step() {
 }
 
 #[tokio::test]
-async fn step_whose_reply_is_lost_counts_once() {
+#[ignore = "slow"]
+async fn step_whose_reply_is_lost_counts_once_needs_extended() {
     for fault in [Fault::LostReply, Fault::LostRequest] {
         let sim = Simulation::connected().await;
         for _ in 0..2 {
@@ -127,7 +128,8 @@ async fn barrier_has_one_leader_for_any_ttl() {
 /// First the last party's request or reply is lost. Then the notification to the waiting party is
 /// lost, so it has to find out from its heartbeat.
 #[tokio::test]
-async fn barrier_survives_a_lost_reply_or_notification() {
+#[ignore = "slow"]
+async fn barrier_survives_a_lost_reply_or_notification_needs_extended() {
     for fault in [Fault::LostReply, Fault::LostRequest] {
         let sim = Simulation::connected().await;
         let other = sim.other();

@@ -223,7 +223,8 @@ async fn number_of_holders_is_limited() {
 }
 
 #[tokio::test]
-async fn downgrade_is_retried_and_reports_a_loss() {
+#[ignore = "slow"]
+async fn downgrade_is_retried_and_reports_a_loss_needs_extended() {
     for fault in [Fault::Pass, Fault::LostReply, Fault::LostRequest] {
         let sim = Simulation::connected().await;
         let lock = sim.client.rwlock("k");

@@ -73,7 +73,8 @@ async fn semaphore_try_run_needs_postgres() {
 }
 
 #[tokio::test]
-async fn details_of_a_crowded_semaphore() {
+#[ignore = "slow"]
+async fn details_of_a_crowded_semaphore_needs_extended() {
     for store in TestStore::all() {
         details_list_every_share_and_the_first_waiters(&store).await;
     }
@@ -81,7 +82,7 @@ async fn details_of_a_crowded_semaphore() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn details_of_a_crowded_semaphore_needs_postgres() {
+async fn details_of_a_crowded_semaphore_needs_extended_needs_postgres() {
     details_list_every_share_and_the_first_waiters(&TestStore::postgres()).await;
 }
 

@@ -70,7 +70,7 @@ async fn resize_keeps_the_queue() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn resize_keeps_the_queue_needs_postgres() {
+async fn resize_keeps_the_queue_needs_extended_needs_postgres() {
     resize(&TestStore::postgres()).await;
     resize(&TestStore::pgbouncer()).await;
 }
@@ -89,7 +89,8 @@ async fn wrong_limit_is_not_adopted_by_waiting_locally() {
 }
 
 #[tokio::test]
-async fn later_call_does_not_join_the_calls_that_adopted_a_limit() {
+#[ignore = "slow"]
+async fn later_call_does_not_join_the_calls_that_adopted_a_limit_needs_extended() {
     let store = TestStore::redis("native");
     let client = store.tolerant_client();
     let pool = client.semaphore("k", 2).ttl(secs(600));

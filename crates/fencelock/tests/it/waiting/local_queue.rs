@@ -238,7 +238,8 @@ async fn lease_is_passed_only_during_the_first_half_of_its_ttl() {
 /// A SQLite lease is bound to its process, so `leak` exchanges its token. The reply to that
 /// exchange is lost while another task waits.
 #[tokio::test]
-async fn lost_leak_reply_leaves_one_holder() {
+#[ignore = "slow"]
+async fn lost_leak_reply_leaves_one_holder_needs_extended() {
     let folder = tempfile::tempdir().unwrap();
     let file = fencelock_sqlite::SqliteStore::open(folder.path().join("locks.db")).unwrap();
     let faulty = FaultyStore::new(file.clone());
@@ -321,7 +322,8 @@ async fn tasks_are_served_in_order_through_one_store_entry() {
 }
 
 #[tokio::test]
-async fn passes_need_no_requests_and_yield_to_other_clients() {
+#[ignore = "slow"]
+async fn passes_need_no_requests_and_yield_to_other_clients_needs_extended() {
     let sim = Simulation::connected().await;
     let rounds = Arc::new(AtomicU64::new(0));
     let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));

@@ -109,7 +109,8 @@ async fn wait_ends_in_time_while_subscribe_is_unanswered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn entry_whose_reply_was_lost_is_removed_with_its_waiter() {
+#[ignore = "slow"]
+async fn entry_whose_reply_was_lost_is_removed_with_its_waiter_needs_extended() {
     for round in 0..5 {
         // A new client has no clean-up in flight whose reply could be swallowed instead.
         let proxied = Proxied::new().await;

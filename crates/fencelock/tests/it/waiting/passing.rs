@@ -61,13 +61,14 @@ async fn downgraded_lease_is_not_passed() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn downgraded_lease_is_not_passed_needs_postgres() {
+async fn downgraded_lease_is_not_passed_needs_extended_needs_postgres() {
     assert_downgraded_lease_is_not_passed(&TestStore::postgres()).await;
 }
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn lease_with_a_raised_fencing_token_is_not_passed() {
+#[ignore = "slow"]
+async fn lease_with_a_raised_fencing_token_is_not_passed_needs_extended() {
     let cluster = fencelock_testkit::RedisCluster::start();
     let client =
         fencelock::Client::builder(cluster.url()).request_timeout(secs(10)).build().unwrap();

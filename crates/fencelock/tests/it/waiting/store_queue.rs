@@ -85,7 +85,8 @@ async fn first_waiter_without_a_subscription_polls_fast_and_then_slows_down() {
 }
 
 #[tokio::test]
-async fn waiter_acquires_when_a_dead_holders_lease_expires() {
+#[ignore = "slow"]
+async fn waiter_acquires_when_a_dead_holders_lease_expires_needs_extended() {
     let sim = Simulation::connected().await;
     sim.hold_as_other("job");
     let mutex = sim.mutex("job").ttl(secs(30));

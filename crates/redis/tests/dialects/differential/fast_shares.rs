@@ -370,7 +370,8 @@ impl Comparison {
 }
 
 #[test]
-fn usual_acquires_take_the_fast_path() {
+#[ignore = "slow"]
+fn usual_acquires_take_the_fast_path_needs_extended() {
     let mut comparison = Comparison::start();
 
     for mode in [READ, PERMIT, Join { weight: 3, ..PERMIT }] {
@@ -387,7 +388,8 @@ fn usual_acquires_take_the_fast_path() {
 }
 
 #[test]
-fn usual_releases_take_the_fast_path() {
+#[ignore = "slow"]
+fn usual_releases_take_the_fast_path_needs_extended() {
     let mut comparison = Comparison::start();
 
     for mode in [READ, PERMIT] {
@@ -422,7 +424,8 @@ fn semaphore_grants_its_last_permit_and_no_more() {
 }
 
 #[test]
-fn resent_late_and_invalid_requests_get_the_general_reply() {
+#[ignore = "slow"]
+fn resent_late_and_invalid_requests_get_the_general_reply_needs_extended() {
     let mut comparison = Comparison::start();
     let now = comparison.now;
 

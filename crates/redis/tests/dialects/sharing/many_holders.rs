@@ -233,7 +233,7 @@ async fn damaged_share_beside_a_summary_is_foreign_and_untouched() {
 /// The only write of a released version that keeps the summary is a renewal within the record's end.
 #[tokio::test]
 #[ignore = "needs the git history"]
-async fn summary_left_by_a_released_renewal_admits_on_time_needs_history() {
+async fn summary_left_by_a_released_renewal_admits_on_time_needs_extended_needs_history() {
     for old in Release::all() {
         let server = RedisServer::builder().clock().start();
         let store = store_at(&server.url(), Dialect::Native);
@@ -260,7 +260,7 @@ async fn summary_left_by_a_released_renewal_admits_on_time_needs_history() {
 /// Releasing the share that ends last leaves the record's end too early.
 #[tokio::test]
 #[ignore = "needs the git history"]
-async fn record_that_ends_early_excludes_a_released_writer_needs_history() {
+async fn record_that_ends_early_excludes_a_released_writer_needs_extended_needs_history() {
     for old in Release::all() {
         let server = RedisServer::builder().clock().start();
         let store = store_at(&server.url(), Dialect::Native);

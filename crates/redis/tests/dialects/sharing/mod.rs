@@ -106,7 +106,8 @@ async fn refused_request_learns_which_command_reads_the_key() {
 }
 
 #[tokio::test]
-async fn shares_are_limited_to_the_maximum() {
+#[ignore = "slow"]
+async fn shares_are_limited_to_the_maximum_needs_extended() {
     let server = RedisServer::start();
     let store = native(&server);
     let mut tokens = join_many(&store, &Mode::Shared, SharedHolders::MAX_SHARES).await;
@@ -194,7 +195,8 @@ async fn join_at(store: &RedisStore, at: &str, mode: Mode) -> Token {
 
 /// Deletes or overwrites one part of a lock with three shares, with and without a waiter.
 #[tokio::test]
-async fn inconsistent_shared_record_is_foreign_and_left_unchanged() {
+#[ignore = "slow"]
+async fn inconsistent_shared_record_is_foreign_and_left_unchanged_needs_extended() {
     let server = RedisServer::start();
     let store = native(&server);
     for has_queue in [false, true] {

@@ -1,8 +1,4 @@
-//! Runs the store conformance suite in the dialects and modes that `conformance` leaves out.
-
-#[path = "conformance/harness.rs"]
-mod harness;
-mod support;
+//! Runs the conformance suite on a single server, in the less common dialects and modes.
 
 use fencelock_redis::Dialect;
 
