@@ -81,8 +81,8 @@ release it; send a signal to fencelock or to the command.
 
 When the command exits, processes left in its process group get --grace to
 finish under the lock. They then receive TERM, and KILL after another --grace.
-A daemon that left the group (setsid) keeps running without the lock. See
-\"Signals\" in docs/reference/commands.md for the cases in which it is stopped.
+A daemon that left the group (setsid) keeps running without the lock, unless the
+job is stopped first. See the exact rules in docs/reference/commands.md.
 "
     ))
 }
@@ -119,8 +119,8 @@ at most 1s before their TERM if COMMAND has failed.
 A store error at start-up is fatal (64, 69, 77 or 78). After that, a candidate
 waits for the store to recover. If the store refuses its password, a waiting
 candidate exits, and so does a leader once it cannot renew. With a password
-file or command, it retries instead. An expired or untrusted certificate still
-ends it, so run it under a service manager.
+file or command, `elect` retries instead. An expired or untrusted certificate
+always ends `elect`, so run it under a service manager.
 
 Library observers see --meta info=VALUE as the leader's info, which cannot
 change during a term. The fencing token numbers the term. `elect` rejects the
