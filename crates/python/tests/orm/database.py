@@ -56,5 +56,11 @@ class Database:
         return True
 
     def has_waiter(self) -> bool:
-        """Returns whether a statement on PostgreSQL is waiting for a lock."""
+        """Returns whether a statement on PostgreSQL or MariaDB is waiting for a lock."""
+        if self.kind == "mysql":
+            return self.run(
+                "SELECT variable_value FROM information_schema.global_status "
+                "WHERE variable_name = 'innodb_row_lock_current_waits'"
+            ) != ["0"]
+
         return bool(self.run("SELECT 1 FROM pg_locks WHERE NOT granted"))

@@ -121,6 +121,19 @@ class AnyAccount(Account):
         proxy = True
 
 
+class AsMember(models.QuerySet):
+    def get(self, *conditions: models.Q) -> object:
+        found = super().get(*conditions)
+        return Member.objects.get(pk=found.pk) if isinstance(found, Customer) else found
+
+
+class AnyCustomer(Customer):
+    objects = AsMember.as_manager()
+
+    class Meta:
+        proxy = True
+
+
 class Seat(models.Model):
     pk = models.CompositePrimaryKey("hall", "place")
     place = models.IntegerField()

@@ -34,6 +34,12 @@ def twins() -> Iterator[tuple[Guard, Guard]]:
 
 
 @contextmanager
+def crossing() -> Iterator[tuple[Guard, Guard]]:
+    with holder() as older, holder() as newer:
+        yield older, newer
+
+
+@contextmanager
 def refused() -> Iterator[None]:
     with pytest.raises(Lost) as caught:
         yield

@@ -100,6 +100,20 @@ def test_block_locks_loads_and_checks_with_one_statement_each(
     assert statement.call_count == opening + 3
 
 
+@on(POSTGRES)
+def test_first_block_takes_two_more_statements(orm: Orm, held: Guard) -> None:
+    orm.read()  # A new connection sends statements of its own.
+    target, method = orm.statement_method()
+
+    with (
+        mock.patch.object(target, method, wraps=getattr(target, method)) as statement,
+        orm.fenced(held, orm.models.Account, 1),
+    ):
+        pass
+
+    assert statement.call_count == 5
+
+
 def test_token_whose_commit_got_no_reply_is_not_trusted(orm: Orm, db: Database) -> None:
     with twins() as (first, second):
         failure = mock.patch.object(*orm.commit_method(), side_effect=django.db.OperationalError)

@@ -1,6 +1,7 @@
 """Rows that span several tables. `Customer` has the fence, a parent and two descendants."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 
@@ -123,6 +124,84 @@ def test_block_does_not_deadlock_with_a_writer_of_every_table(
 
     block.result()
     assert db.run("SELECT balance FROM customer") == [99]
+
+
+@on(POSTGRES, MARIADB)
+@using("django")
+@pytest.mark.parametrize(
+    ("model", "child", "parent"),
+    [("AnyAccount", "savings", "account"), ("AnyCustomer", "member", "customer")],
+)
+def test_block_does_not_deadlock_with_a_writer_of_the_subclass_that_it_gets(
+    orm: Orm, db: Database, held: Guard, model: str, child: str, parent: str
+) -> None:
+    seen = []
+
+    def read() -> None:
+        with orm.another() as own, own.fenced(held, getattr(own.models, model), 1) as row:
+            seen.append(row.balance)
+
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
+        connection.exec_driver_sql(f"SELECT 1 FROM {child} FOR UPDATE")
+        block = pool.submit(read)
+        eventually(lambda: block.done() or db.has_waiter())
+
+        connection.exec_driver_sql(f"UPDATE {parent} SET balance = 7")
+
+    block.result()
+    assert seen == [7]
+
+
+@on(POSTGRES, MARIADB)
+@using("django")
+def test_block_that_is_overtaken_while_it_waits_for_a_subclass_is_refused(
+    orm: Orm, db: Database, held: Guard
+) -> None:
+    def enter() -> None:
+        with orm.another() as own, own.fenced(held, own.models.AnyAccount, 1):
+            pytest.fail("the block ran")
+
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
+        connection.exec_driver_sql("SELECT 1 FROM savings FOR UPDATE")
+        block = pool.submit(enter)
+        eventually(lambda: block.done() or db.has_waiter())
+
+        connection.exec_driver_sql("UPDATE account SET fence = fence + 1")
+
+    with refused():
+        block.result()
+
+
+@on(POSTGRES)
+@using("django")
+@pytest.mark.parametrize("model", ["Savings", "AnyAccount"])
+def test_block_gets_tables_that_are_never_free_together(
+    orm: Orm, db: Database, held: Guard, model: str
+) -> None:
+    def withdraw() -> None:
+        with orm.another() as own, own.fenced(held, getattr(own.models, model), 1) as savings:
+            own.debit(savings)
+
+    orm.withdraw(held)
+
+    with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
+        writers = {it: stack.enter_context(db.engine.connect()) for it in ("account", "savings")}
+        for table, writer in writers.items():
+            writer.exec_driver_sql(f"SELECT 1 FROM {table} FOR UPDATE")
+
+        block = pool.submit(withdraw)
+        eventually(db.has_waiter)
+
+        # In turn, each writer commits, and takes its table again unless the block has kept it.
+        for table, writer in list(writers.items()) * 20:
+            writer.commit()
+            eventually(lambda: block.done() or db.has_waiter())
+            writer.exec_driver_sql(f"SELECT 1 FROM {table} FOR UPDATE SKIP LOCKED")
+
+        assert block.done()
+
+    block.result()
+    assert db.balance() == 98
 
 
 @on(POSTGRES)

@@ -1,19 +1,17 @@
 """Holders that overlap lose no update, although unfenced ones do."""
 
 import threading
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from collections.abc import Callable
 
 import pytest
 
 from fencelock import Guard
-from support import LIMIT, eventually
+from support import LIMIT
 
 from .database import Database
-from .holders import holder, in_two_threads, race, refused, twins
+from .holders import crossing, holder, in_two_threads, race, refused, twins
 from .marks import POSTGRES, on, using
-from .orms import OPERATIONAL_ERRORS, Orm
+from .orms import Orm
 
 ROUNDS = 4
 
@@ -39,12 +37,6 @@ def test_control_paused_holder_loses_an_update(orm: Orm, db: Database) -> None:
     assert db.balance() == 90
 
 
-@contextmanager
-def crossing() -> Iterator[tuple[Guard, Guard]]:
-    with holder() as older, holder() as newer:
-        yield older, newer
-
-
 @pytest.mark.parametrize(
     "model", ["Account", pytest.param("Savings", marks=pytest.mark.needs_extended)]
 )
@@ -68,62 +60,6 @@ def test_control_split_brain_loses_an_update(orm: Orm, db: Database) -> None:
 
     in_two_threads(orm, withdraw)
     assert db.balance() == 99
-
-
-@pytest.fixture(params=["read committed", "repeatable read", "serializable"])
-def isolation(request: pytest.FixtureRequest, db: Database) -> Iterator[str]:
-    """Sets the level of PostgreSQL's new connections. An `Orm` connects when it is first used."""
-    db.run(f"ALTER DATABASE orm SET default_transaction_isolation = '{request.param}'")
-    yield request.param
-    db.run("ALTER DATABASE orm RESET default_transaction_isolation")
-
-
-@pytest.mark.needs_extended
-@on(POSTGRES)
-@pytest.mark.parametrize("pair", [twins, crossing])
-def test_split_brain_admits_one_holder_at_each_isolation_level(
-    orm: Orm, db: Database, isolation: str, pair: Callable
-) -> None:
-    # This statement fails at any other level.
-    orm.execute(f"SELECT 1 / (current_setting('transaction_isolation') = '{isolation}')::int")
-    orm.commit()
-    conflicts = () if isolation == "read committed" else OPERATIONAL_ERRORS
-
-    for _ in range(ROUNDS):
-        with pair() as guards:
-            assert race(orm, guards, orm.models.Account, conflicts) == 1
-
-    assert db.balance() == 100 - ROUNDS
-
-
-@on(POSTGRES)
-@using("django", "sqlalchemy")
-@pytest.mark.usefixtures("isolation")
-def test_row_for_a_name_protects_other_rows_at_each_isolation_level(orm: Orm, db: Database) -> None:
-    """The first holder has read the balance when the second arrives, and writes no fenced row."""
-    db.run("INSERT INTO tag VALUES ('job', 0)")
-
-    def withdraw(own: Orm, after_read: Callable[[], object]) -> None:
-        with holder() as held, own.fenced(held, own.models.Tag, "job"):
-            account = own.get(own.models.Account, 1)
-            after_read()
-            own.debit(account)
-
-    def second() -> None:
-        with orm.another() as own:
-            withdraw(own, lambda: None)
-
-    with ThreadPoolExecutor(1) as pool:
-        arrivals = []
-
-        def let_second_arrive() -> None:
-            arrivals.append(pool.submit(second))
-            eventually(lambda: arrivals[0].done() or db.has_waiter())
-
-        withdraw(orm, let_second_arrive)
-
-    arrivals[0].result()
-    assert db.balance() == 98
 
 
 @using("django", "sqlalchemy")

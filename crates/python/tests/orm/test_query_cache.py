@@ -49,6 +49,17 @@ def test_block_reads_the_database(orm: Orm, db: Database, held: Guard) -> None:
     assert db.balance() == 199
 
 
+def test_refresh_in_a_later_block_reads_the_database(orm: Orm, db: Database, held: Guard) -> None:
+    orm.read().refresh_from_db()
+    db.run("UPDATE account SET balance = 200")
+
+    with orm.fenced(held, orm.models.Account, 1) as account:
+        account.refresh_from_db()
+        orm.debit(account)
+
+    assert db.balance() == 199
+
+
 def test_subclass_that_a_manager_reads_from_the_cache_is_reloaded(
     orm: Orm, db: Database, held: Guard
 ) -> None:

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,7 @@ from sqlalchemy.orm import Mapped, declarative_base, mapped_column
 
 from examples import example_with, insert_line, replace_once, without_fencing
 from fencelock import Guard
-from support import LIMIT, LONG_TTL
+from support import LIMIT, LONG_TTL, eventually
 
 from .database import Database
 from .holders import in_two_threads
@@ -132,8 +132,7 @@ def test_split_brain_repeats_or_loses_a_payment_unless_fenced(
 
         def pause() -> None:
             repeats.append(pool.submit(deliver_again))
-            # A fenced repeat waits for this block, so it cannot finish during the pause.
-            wait(repeats, timeout=0.5 if is_fenced else LIMIT)
+            eventually(lambda: repeats[0].done() or db.has_waiter())
 
         deliver(orm, source, "a", after_read=pause, **shop)
 

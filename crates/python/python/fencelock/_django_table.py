@@ -1,0 +1,202 @@
+"""The statements of a fenced block, for Django."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Generic, TypeVar
+
+from django.core.exceptions import FieldDoesNotExist
+from django.db import DataError, connections, router, transaction
+from django.db.models import BigIntegerField, BooleanField, Model, Q, QuerySet
+from django.db.models.expressions import RawSQL
+from django.db.models.signals import pre_save
+
+from . import _fencing
+from ._django_inheritance import InheritedRow, lock_and_reload, locking, tables_of
+from ._fencing import Found, Key
+from ._lock import Guard
+
+M = TypeVar("M", bound=Model)
+
+_DECLARATION = "fence = models.BigIntegerField(default=0, db_default=0, editable=False)"
+
+_ALIAS = "fencelock_alias"
+"""The attribute of an instance's `_state` that has its block's alias while that is open."""
+
+_ENDED = "fencelock_ended"
+"""The attribute of an instance's `_state` that has its key once its block has ended."""
+
+
+class Table(Generic[M]):
+    """Implements `_fencing.Table`."""
+
+    def __init__(self, model: type[M], using: str | None) -> None:
+        fence = _fence_of(model)
+        owner = fence.model  # Through a child of this model, an update is not atomic.
+
+        self._alias = using or router.db_for_write(model)
+        self._visible = model._default_manager.using(self._alias)
+        # A manager could add a join, which would move an update's condition into a subquery.
+        self._fences: QuerySet[Model] = QuerySet(owner, using=self._alias)
+        self._tables = tables_of(model)
+        self._inherited: dict[Key, InheritedRow] = {}
+        self._is_postgres = connections[self._alias].vendor == "postgresql"
+        self._quoted_name = connections[self._alias].ops.quote_name(owner._meta.db_table)
+        self._column = fence.db_column or fence.attname
+
+        self.model = model
+        self.identity: Hashable = (self._alias, owner._meta.db_table)
+        self.can_clamp = connections[self._alias].vendor == "mysql"
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        connection = connections[self._alias]
+        if not connection.in_atomic_block and not connection.get_autocommit():
+            raise RuntimeError("`fenced` must commit, so leave Django's AUTOCOMMIT on")
+
+        with ExitStack() as stack:
+            try:
+                # `durable` refuses every outer transaction but that of a `TestCase`.
+                stack.enter_context(transaction.atomic(self._alias, durable=True))
+            except RuntimeError as error:
+                raise RuntimeError(
+                    "`fenced` must commit, so it cannot start inside a transaction; use "
+                    "`non_atomic_requests` on a view, and `fenced_all` for several rows"
+                ) from error
+
+            if connection.vendor == "sqlite":
+                # SQLite waits for another writer only if the transaction has not read yet.
+                no_rows = self._fences.filter(RawSQL("0", [], BooleanField()))
+                no_rows.update(fence=0)
+            yield
+
+    def find(self, key: Key) -> Found:
+        columns = [field.attname for field in self.model._meta.pk_fields]
+        if not self._is_postgres:
+            stored = self._visible.values_list(*columns).get(_is_row(key))
+            return Found(tuple(stored), has_versions=False)
+
+        sql = _fencing.HAS_VERSIONS.format(table="%s")
+        rows = self._visible.annotate(fencelock_versions=RawSQL(sql, [self._quoted_name]))
+        *parts, has_versions = rows.values_list(*columns, "fencelock_versions").get(_is_row(key))
+        return Found(tuple(parts), has_versions)
+
+    def raise_fence(self, key: Key, fencing_token: int) -> bool:
+        is_lower = Q(fence__lt=fencing_token) | Q(fence=None)
+        try:
+            return bool(self._fences.filter(_is_row(key), is_lower).update(fence=fencing_token))
+        except DataError as error:
+            raise _fencing.narrow_column(self.model) from error
+
+    def lock_row(self, key: Key, fencing_token: int) -> bool:
+        self._lock_inherited(key, fencing_token)
+
+        row = self._fences.filter(_is_row(key), fence=fencing_token)
+        return bool(row.update(fence=fencing_token))
+
+    def lock_version(self, key: Key, fencing_token: int) -> str | None:
+        self._lock_inherited(key, fencing_token)
+
+        # This sends no statement, but makes a query cache forget the table, as `lock_row` does.
+        # The cache could otherwise answer the body's `refresh_from_db` with an older row.
+        self._fences.filter(fence__in=[]).update(fence=fencing_token)
+
+        row = locking(self._fences.filter(_is_row(key), fence=fencing_token).order_by())
+        return next(iter(row.values_list(RawSQL("xmin::text", []), flat=True)), None)
+
+    def touch(self, key: Key, fencing_token: int, version: str) -> list[int | None]:
+        # Django's `update` has no RETURNING, so Django compiles only the condition on the key.
+        query = self._fences.filter(_is_row(key)).query
+        is_row, key_parameters = query.get_compiler(self._alias).compile(query.where)
+
+        connection = connections[self._alias]
+        fence = connection.ops.quote_name(self._column)
+        with connection.cursor() as cursor:
+            cursor.execute(
+                f"UPDATE {self._quoted_name} SET {fence} = {fence} WHERE {is_row} "
+                f"AND (xmin::text = %s OR {fence} IS DISTINCT FROM %s) RETURNING {fence}",
+                [*key_parameters, version, fencing_token],
+            )
+            return [stored for (stored,) in cursor.fetchall()]
+
+    def read_fence(self, key: Key) -> list[int | None]:
+        return list(self._fences.filter(_is_row(key)).order_by().values_list("fence", flat=True))
+
+    def load(self, key: Key) -> M:
+        # A deferred field would be read later, and possibly from a replica.
+        whole_rows = self._visible.select_related(None).defer(None)
+        row: M = locking(whole_rows, of=self._tables).get(_is_row(key))
+
+        # A manager can return a subclass, whose own tables it has read without a lock.
+        if row._meta.concrete_model is not self.model._meta.concrete_model:
+            self._lock_subclass(key, row)
+
+        setattr(row._state, _ALIAS, self._alias)
+        return row
+
+    def flush(self) -> None:
+        """Does nothing, because Django defers no writes."""
+
+    def forbid_saving(self, row: M, held: Guard) -> None:
+        setattr(row._state, _ALIAS, None)
+        setattr(row._state, _ENDED, row.pk)
+
+    def _lock_inherited(self, key: Key, fencing_token: int) -> None:
+        if key not in self._inherited and self._is_postgres and len(self._tables) > 1:
+            rows: QuerySet[Model] = QuerySet(self.model, using=self._alias).order_by()
+            row = rows.filter(_is_row(key), fence=fencing_token)
+            self._inherited[key] = InheritedRow.from_query(row)
+
+        if key in self._inherited:
+            self._inherited[key].lock()
+
+    def _lock_subclass(self, key: Key, row: Model) -> None:
+        # The attempts of an earlier transaction must go on, or they would never run out.
+        if key not in self._inherited or self._inherited[key].model is not type(row):
+            self._inherited[key] = InheritedRow.from_instance(row, self._alias)
+
+        self._inherited[key].lock_without_waiting()
+        lock_and_reload(row, self._alias)
+
+
+def _is_row(key: Key) -> Q:
+    return Q(pk=key[0] if len(key) == 1 else key)
+
+
+def _fence_of(model: type[Model]) -> BigIntegerField[int, int]:
+    try:
+        field = model._meta.get_field("fence")
+    except FieldDoesNotExist:
+        raise _fencing.missing_fence(model, _DECLARATION) from None
+    if not isinstance(field, BigIntegerField):
+        raise _fencing.narrow_fence(model, _DECLARATION)
+
+    owner = field.model
+    for step in model._meta.get_path_to_parent(owner):
+        if step.join_field != step.from_opts.pk:
+            raise TypeError(
+                f"{model.__name__} has its own primary key; fence {owner.__name__} instead"
+            )
+    return field
+
+
+def _refuse_unfenced_save(instance: object, using: str | None = None, **_: object) -> None:
+    if not isinstance(instance, Model):  # Other libraries send the signal for their own objects.
+        return
+
+    alias = getattr(instance._state, _ALIAS, None)
+    if alias is not None and using != alias:
+        raise RuntimeError(
+            f"this {type(instance).__name__} would be saved in {using!r}, outside the transaction "
+            f"of its `fenced` block; call `save(using={alias!r})`"
+        )
+
+    ended = getattr(instance._state, _ENDED, None)
+    # With another key, the instance is saved as another row.
+    if ended is not None and ended == instance.pk:
+        raise _fencing.saved_outside_block(instance)
+
+
+# This covers every model, because a cached instance can come from another process's block.
+pre_save.connect(_refuse_unfenced_save, weak=False, dispatch_uid=__name__)
