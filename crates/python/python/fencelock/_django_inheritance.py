@@ -1,71 +1,87 @@
 """Locks a Django row that multi-table inheritance has spread over several tables.
 
 `save` writes all of them, so it could undo a change to one that is not locked.
+
+No fixed order of tables avoids deadlocks, because `save` locks a parent before its child, and
+`select_for_update` does the opposite. A block therefore takes these steps, and restarts its
+transaction after each attempt that fails:
+
+1. It waits for one table, and takes the others only if they are free.
+2. Busy tables may never be free together, so it queues for them in each of Django's orders, and
+   gives way if it may have caused a deadlock.
+3. It waits for the table that has the fence and then for the others, as a `save` in its body would.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, TypeVar
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import TypeVar
 
-from django.db import connections
-from django.db.models import Model, QuerySet
+from django.db import OperationalError, connections
+from django.db.models import Model, QuerySet, Subquery
 
 from ._fencing import Restart
 
 M = TypeVar("M", bound=Model)
 
-_ATTEMPTS_PER_TABLE = 3
-"""Tables with separate writers may never be free together, so a block must finally queue."""
+Parts = Sequence[QuerySet[Model]]
+"""A query for each table of a row, with parents before their children."""
+
+_ROUNDS = 2
+"""How often a block tries each table in step 1, and each order in step 2."""
 
 
-class InheritedRow:
-    """One block's attempts to lock every table of a row.
+class Attempts:
+    """A block's progress through the steps. Its rows share it, because a restart unlocks all."""
 
-    No fixed order of tables avoids deadlocks, because Django's `save` locks a parent before its
-    child, and `select_for_update` does the opposite. An attempt therefore waits for only one table,
-    and restarts the transaction unless the others are free. The next waits for the next table.
+    def __init__(self, owner_of_fence: type[Model]) -> None:
+        self._owner_of_fence = owner_of_fence
+        self._failures = 0
 
-    After the last attempt, the methods do nothing. The block's ordinary statements then wait for
-    the table that has the fence, and keep it while they wait for the others.
-    """
+    def lock(self, parts: Parts) -> None:
+        """Locks the parts that exist, or raises `Restart`."""
+        can_skip = connections[parts[0].db].features.has_select_for_update_skip_locked
+        end_of_step_1 = _ROUNDS * len(parts) if can_skip else 0
+        end_of_step_2 = end_of_step_1 + _ROUNDS * 2
 
-    def __init__(self, whole: QuerySet[Model], parts: Sequence[QuerySet[Model, Any]]) -> None:
-        """Takes a query for the whole row, and one for each table that locks only that table."""
-        can_skip = connections[whole.db].features.has_select_for_update_skip_locked
+        if self._failures < end_of_step_1:
+            is_locked = _wait_for_one(parts, parts[self._failures % len(parts)])
+        elif self._failures < end_of_step_2:
+            is_locked = _queue_briefly(parts if self._failures % 2 else parts[::-1])
+        else:
+            for part in sorted(parts, key=lambda part: part.model is not self._owner_of_fence):
+                _lock(part)
+            return
 
-        self.model = whole.model
-        self._whole = whole
-        self._attempts = list(parts) * _ATTEMPTS_PER_TABLE if can_skip else []
-
-    @classmethod
-    def from_query(cls, whole: QuerySet[Model]) -> InheritedRow:
-        """Describes a row that has not been loaded. This needs `FOR UPDATE OF`."""
-        return cls(whole, [locking(whole, of=[table]) for table in tables_of(whole.model)])
-
-    @classmethod
-    def from_instance(cls, row: Model, alias: str) -> InheritedRow:
-        """Describes a loaded row, which has the key of each of its tables."""
-        # Selecting only the key leaves out the joins to a table's parents.
-        parts = [locking(_query(owner, row, alias)).values("pk") for owner in _owners(type(row))]
-        return cls(_query(type(row), row, alias), parts)
-
-    def lock(self) -> None:
-        """Waits for one table, and then locks the others or raises `Restart`."""
-        if self._attempts and list(self._attempts[0].all()):
-            self.lock_without_waiting()
-
-    def lock_without_waiting(self) -> None:
-        """Locks every table, or raises `Restart`."""
-        if self._attempts and not list(locking(self._whole, skip_locked=True)):
-            del self._attempts[0]
+        if not is_locked:
+            self._failures += 1
             raise Restart
 
 
-def tables_of(model: type[Model]) -> list[str]:
-    """Returns the tables that store a row, as `select_for_update` names them."""
-    paths = [model._meta.get_path_to_parent(owner) for owner in _owners(model)]
-    return ["__".join(step.join_field.name for step in path) or "self" for path in paths]
+def owners_of(model: type[Model]) -> list[type[Model]]:
+    """Returns the model of each table, with parents before their children."""
+    return list(dict.fromkeys(field.model for field in model._meta.concrete_fields))
+
+
+def parts_of_query(row: QuerySet[Model]) -> Parts:
+    """Returns the parts to lock of a row that has not been loaded."""
+    # A second parent has a key of its own. The subquery that finds it takes no lock.
+    return [
+        QuerySet(owner, using=row.db).filter(pk=Subquery(row.values(owner._meta.pk.attname)))
+        for owner in _owners_at_risk(row.model, row.db)
+    ]
+
+
+def parts_of_instance(row: Model, alias: str) -> Parts:
+    """Returns the parts to lock of a loaded row.
+
+    These have no subquery, with which MariaDB would take its snapshot before it has the locks.
+    """
+    return [
+        QuerySet(owner, using=alias).filter(pk=getattr(row, owner._meta.pk.attname))
+        for owner in _owners_at_risk(type(row), alias)
+    ]
 
 
 def locking(rows: QuerySet[M], *, of: Sequence[str] = (), skip_locked: bool = False) -> QuerySet[M]:
@@ -80,22 +96,70 @@ def locking(rows: QuerySet[M], *, of: Sequence[str] = (), skip_locked: bool = Fa
     return locked
 
 
-def lock_and_reload(row: Model, alias: str) -> None:
-    """Locks all tables of an instance, and gives its fields their current values."""
-    current = locking(_query(type(row), row, alias)).get()
+def _owners_at_risk(model: type[Model], alias: str) -> list[type[Model]]:
+    """Returns the models of the tables in which this transaction could undo another's change."""
+    connection = connections[alias]
+    if connection.vendor == "sqlite":  # The block has locked the whole database.
+        return []
 
-    # A field's descriptor could refuse an assignment.
-    for field in row._meta.concrete_fields:
-        vars(row)[field.attname] = vars(current)[field.attname]
+    owners = owners_of(model)
+    if connection.vendor != "postgresql":
+        return owners
+
+    # The stricter levels refuse such a write, and a role can lock only tables that it can update.
+    is_at_risk = (
+        "current_setting('transaction_isolation') NOT IN ('repeatable read', 'serializable') "
+        "AND has_any_column_privilege(%s, 'UPDATE')"
+    )
+    names = [connection.ops.quote_name(owner._meta.db_table) for owner in owners]
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT " + ", ".join([is_at_risk] * len(names)), names)
+        answers = cursor.fetchone()
+
+    return [owner for owner, answer in zip(owners, answers, strict=True) if answer]
 
 
-def _owners(model: type[Model]) -> list[type[Model]]:
-    """Returns the model of each table, with parents before their children."""
-    return list(dict.fromkeys(field.model for field in model._meta.concrete_fields))
+def _wait_for_one(parts: Parts, first: QuerySet[Model]) -> bool:
+    _lock(first)
+    return all(_lock(part, skip_locked=True) for part in parts if part is not first)
 
 
-def _query(model: type[Model], row: Model, alias: str) -> QuerySet[Model]:
-    """Selects an instance's row through its own model or one of its parents."""
-    key = getattr(row, model._meta.pk.attname)
-    query: QuerySet[Model] = QuerySet(model, using=alias).filter(pk=key).order_by()
-    return query
+def _queue_briefly(parts: Parts) -> bool:
+    first, *others = parts
+    _lock(first)
+
+    try:
+        with _short_waits(first.db):
+            for part in others:
+                _lock(part)
+    except OperationalError:  # A later attempt raises an error that has another, lasting cause.
+        return False
+    return True
+
+
+@contextmanager
+def _short_waits(alias: str) -> Iterator[None]:
+    """Ends a wait before PostgreSQL looks for a deadlock, when it could abort the other waiter.
+
+    InnoDB finds a deadlock at once, and aborts the transaction that has done less.
+    """
+    if connections[alias].vendor != "postgresql":
+        yield
+        return
+
+    with connections[alias].cursor() as cursor:
+        cursor.execute("SELECT current_setting('lock_timeout')")
+        (usual,) = cursor.fetchone()
+        cursor.execute(
+            "SELECT set_config('lock_timeout', (setting::int / 4)::text, true) "
+            "FROM pg_catalog.pg_settings WHERE name = 'deadlock_timeout'"
+        )
+
+        yield  # After an error, the rollback restores the setting.
+
+        cursor.execute("SELECT set_config('lock_timeout', %s, true)", [usual])
+
+
+def _lock(part: QuerySet[Model], *, skip_locked: bool = False) -> bool:
+    # Selecting no field leaves out the joins to the table's parents.
+    return bool(locking(part, skip_locked=skip_locked).exists())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from django.core.exceptions import FieldDoesNotExist
 from django.db import DataError, connections, router, transaction
@@ -13,13 +13,30 @@ from django.db.models.expressions import RawSQL
 from django.db.models.signals import pre_save
 
 from . import _fencing
-from ._django_inheritance import InheritedRow, lock_and_reload, locking, tables_of
-from ._fencing import Found, Key
+from ._django_inheritance import (
+    Attempts,
+    Parts,
+    locking,
+    owners_of,
+    parts_of_instance,
+    parts_of_query,
+)
+from ._fencing import Found, Key, Restart
 from ._lock import Guard
 
 M = TypeVar("M", bound=Model)
 
 _DECLARATION = "fence = models.BigIntegerField(default=0, db_default=0, editable=False)"
+
+_LOCK_VERSION = (
+    "WITH fencelock_table_lock AS (UPDATE {table} SET {fence} = {fence} WHERE false) "
+    "SELECT xmin::text FROM {table} WHERE {is_row} AND {fence} = %s FOR NO KEY UPDATE"
+)
+
+_TOUCH = (
+    "UPDATE {table} SET {fence} = {fence} "
+    "WHERE {is_row} AND (xmin::text = %s OR {fence} IS DISTINCT FROM %s) RETURNING {fence}"
+)
 
 _ALIAS = "fencelock_alias"
 """The attribute of an instance's `_state` that has its block's alias while that is open."""
@@ -36,18 +53,21 @@ class Table(Generic[M]):
         owner = fence.model  # Through a child of this model, an update is not atomic.
 
         self._alias = using or router.db_for_write(model)
+        connection = connections[self._alias]
+
         self._visible = model._default_manager.using(self._alias)
         # A manager could add a join, which would move an update's condition into a subquery.
         self._fences: QuerySet[Model] = QuerySet(owner, using=self._alias)
-        self._tables = tables_of(model)
-        self._inherited: dict[Key, InheritedRow] = {}
-        self._is_postgres = connections[self._alias].vendor == "postgresql"
-        self._quoted_name = connections[self._alias].ops.quote_name(owner._meta.db_table)
-        self._column = fence.db_column or fence.attname
+        self._is_postgres = connection.vendor == "postgresql"
+        self._quoted_name = connection.ops.quote_name(owner._meta.db_table)
+        self._quoted_fence = connection.ops.quote_name(fence.db_column or fence.attname)
+
+        self._attempts = Attempts(owner)
+        self._subclass_parts: dict[Key, Parts] = {}
 
         self.model = model
         self.identity: Hashable = (self._alias, owner._meta.db_table)
-        self.can_clamp = connections[self._alias].vendor == "mysql"
+        self.can_clamp = connection.vendor == "mysql"
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -67,8 +87,7 @@ class Table(Generic[M]):
 
             if connection.vendor == "sqlite":
                 # SQLite waits for another writer only if the transaction has not read yet.
-                no_rows = self._fences.filter(RawSQL("0", [], BooleanField()))
-                no_rows.update(fence=0)
+                self._update_no_rows()
             yield
 
     def find(self, key: Key) -> Found:
@@ -102,38 +121,25 @@ class Table(Generic[M]):
         # The cache could otherwise answer the body's `refresh_from_db` with an older row.
         self._fences.filter(fence__in=[]).update(fence=fencing_token)
 
-        row = locking(self._fences.filter(_is_row(key), fence=fencing_token).order_by())
-        return next(iter(row.values_list(RawSQL("xmin::text", []), flat=True)), None)
+        versions = self._execute(_LOCK_VERSION, key, fencing_token)
+        return next(iter(versions), None)
 
     def touch(self, key: Key, fencing_token: int, version: str) -> list[int | None]:
-        # Django's `update` has no RETURNING, so Django compiles only the condition on the key.
-        query = self._fences.filter(_is_row(key)).query
-        is_row, key_parameters = query.get_compiler(self._alias).compile(query.where)
-
-        connection = connections[self._alias]
-        fence = connection.ops.quote_name(self._column)
-        with connection.cursor() as cursor:
-            cursor.execute(
-                f"UPDATE {self._quoted_name} SET {fence} = {fence} WHERE {is_row} "
-                f"AND (xmin::text = %s OR {fence} IS DISTINCT FROM %s) RETURNING {fence}",
-                [*key_parameters, version, fencing_token],
-            )
-            return [stored for (stored,) in cursor.fetchall()]
+        return self._execute(_TOUCH, key, version, fencing_token)
 
     def read_fence(self, key: Key) -> list[int | None]:
         return list(self._fences.filter(_is_row(key)).order_by().values_list("fence", flat=True))
 
-    def load(self, key: Key) -> M:
+    def load(self, keys: list[Key]) -> dict[Key, M]:
         # A deferred field would be read later, and possibly from a replica.
-        whole_rows = self._visible.select_related(None).defer(None)
-        row: M = locking(whole_rows, of=self._tables).get(_is_row(key))
+        whole_rows = locking(self._visible.select_related(None).defer(None), of=["self"])
+        rows: dict[Key, M] = {key: whole_rows.get(_is_row(key)) for key in keys}
 
-        # A manager can return a subclass, whose own tables it has read without a lock.
-        if row._meta.concrete_model is not self.model._meta.concrete_model:
-            self._lock_subclass(key, row)
+        self._restart_for_subclasses(rows)
 
-        setattr(row._state, _ALIAS, self._alias)
-        return row
+        for row in rows.values():
+            setattr(row._state, _ALIAS, self._alias)
+        return rows
 
     def flush(self) -> None:
         """Does nothing, because Django defers no writes."""
@@ -142,22 +148,52 @@ class Table(Generic[M]):
         setattr(row._state, _ALIAS, None)
         setattr(row._state, _ENDED, row.pk)
 
+    def _update_no_rows(self) -> None:
+        self._fences.filter(RawSQL("0 = 1", [], BooleanField())).update(fence=0)
+
+    def _execute(self, template: str, key: Key, *parameters: object) -> list[Any]:
+        """Runs a statement that a `QuerySet` cannot express, and returns its only column."""
+        # Django compiles the condition, because a field can convert its value or add a cast.
+        query = self._fences.filter(_is_row(key)).query
+        is_row, key_parameters = query.get_compiler(self._alias).compile(query.where)
+        sql = template.format(table=self._quoted_name, fence=self._quoted_fence, is_row=is_row)
+
+        with connections[self._alias].cursor() as cursor:
+            cursor.execute(sql, [*key_parameters, *parameters])
+            return [value for (value,) in cursor.fetchall()]
+
     def _lock_inherited(self, key: Key, fencing_token: int) -> None:
-        if key not in self._inherited and self._is_postgres and len(self._tables) > 1:
-            rows: QuerySet[Model] = QuerySet(self.model, using=self._alias).order_by()
-            row = rows.filter(_is_row(key), fence=fencing_token)
-            self._inherited[key] = InheritedRow.from_query(row)
+        parts = self._inherited_parts(key, fencing_token)
+        if not parts:
+            return
 
-        if key in self._inherited:
-            self._inherited[key].lock()
+        if self._is_postgres:
+            self._update_no_rows()  # As in `lock_version`, the table lock must come first.
+        self._attempts.lock(parts)
 
-    def _lock_subclass(self, key: Key, row: Model) -> None:
-        # The attempts of an earlier transaction must go on, or they would never run out.
-        if key not in self._inherited or self._inherited[key].model is not type(row):
-            self._inherited[key] = InheritedRow.from_instance(row, self._alias)
+    def _inherited_parts(self, key: Key, fencing_token: int) -> Parts:
+        if key in self._subclass_parts:
+            return self._subclass_parts[key]
 
-        self._inherited[key].lock_without_waiting()
-        lock_and_reload(row, self._alias)
+        # On other databases, `load` locks every table of the model.
+        if not self._is_postgres or len(owners_of(self.model)) == 1:
+            return []
+
+        rows: QuerySet[Model] = QuerySet(self.model, using=self._alias).order_by()
+        return parts_of_query(rows.filter(_is_row(key), fence=fencing_token))
+
+    def _restart_for_subclasses(self, rows: dict[Key, M]) -> None:
+        """Restarts the block if the manager has read a subclass's own tables without a lock."""
+        unlocked = {
+            key: parts_of_instance(row, self._alias)
+            for key, row in rows.items()
+            if row._meta.concrete_model is not self.model._meta.concrete_model
+            and key not in self._subclass_parts
+        }
+
+        if any(unlocked.values()):
+            self._subclass_parts.update(unlocked)
+            raise Restart
 
 
 def _is_row(key: Key) -> Q:

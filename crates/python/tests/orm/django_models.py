@@ -83,6 +83,10 @@ class Member(Customer):
     class Meta:
         db_table = "member"
 
+    def __init__(self, *values: object, **fields: object) -> None:
+        super().__init__(*values, **fields)
+        self.loaded_points = self.points
+
 
 class Patron(Member):
     class Meta:
@@ -132,6 +136,24 @@ class AnyCustomer(Customer):
 
     class Meta:
         proxy = True
+
+
+class QualifiedAccount(models.Model):
+    id = models.IntegerField(primary_key=True)
+    balance = models.IntegerField()
+    fence = models.BigIntegerField()
+
+    class Meta:
+        db_table = '"public"."account"'
+
+
+class QualifiedSavings(QualifiedAccount):
+    account_ptr = models.OneToOneField(
+        QualifiedAccount, models.CASCADE, parent_link=True, primary_key=True
+    )
+
+    class Meta:
+        db_table = "savings"
 
 
 class Seat(models.Model):

@@ -2,7 +2,16 @@
 
 import uuid
 
-from sqlalchemy import BigInteger, Column, ForeignKey, Integer, String, Table, TypeDecorator
+from sqlalchemy import (
+    BigInteger,
+    Column,
+    FetchedValue,
+    ForeignKey,
+    Integer,
+    String,
+    Table,
+    TypeDecorator,
+)
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 CASELESS = (
@@ -147,6 +156,14 @@ class Deferred(Unmanaged):
     id: Mapped[int] = mapped_column(primary_key=True)
     balance: Mapped[int] = mapped_column(deferred=True)
     fence: Mapped[int] = mapped_column(BigInteger)
+
+
+class VersionedCard(Unmanaged):
+    __tablename__ = "card"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    fence: Mapped[int] = mapped_column(BigInteger)
+    xmin = mapped_column(String, system=True, server_default=FetchedValue())
+    __mapper_args__ = {"version_id_col": xmin, "version_id_generator": False}
 
 
 class AnyAccount(Unmanaged):

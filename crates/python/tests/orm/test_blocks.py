@@ -111,7 +111,7 @@ def test_first_block_takes_two_more_statements(orm: Orm, held: Guard) -> None:
     ):
         pass
 
-    assert statement.call_count == 5
+    assert statement.call_count == 3 + 2
 
 
 def test_token_whose_commit_got_no_reply_is_not_trusted(orm: Orm, db: Database) -> None:

@@ -1,7 +1,9 @@
 """Rows that span several tables. `Customer` has the fence, a parent and two descendants."""
 
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from unittest import mock
 
 import pytest
 
@@ -11,7 +13,7 @@ from support import eventually
 from .database import Database
 from .holders import in_two_threads, refused
 from .marks import MARIADB, POSTGRES, on, using
-from .orms import Orm
+from .orms import OPERATIONAL_ERRORS, Orm
 
 TABLES = ["person", "customer", "member", "patron"]
 
@@ -202,6 +204,127 @@ def test_block_gets_tables_that_are_never_free_together(
 
     block.result()
     assert db.balance() == 98
+
+
+@on(POSTGRES)
+@using("django")
+@pytest.mark.parametrize(("first", "second"), [("account", "savings"), ("savings", "account")])
+def test_block_that_queues_for_busy_tables_gives_way_in_a_deadlock(
+    orm: Orm, db: Database, held: Guard, first: str, second: str
+) -> None:
+    def read_timeout() -> tuple[str]:
+        with orm.another() as own, own.connection.cursor() as cursor:
+            cursor.execute("SET lock_timeout = '1h'; SET deadlock_timeout = '6s'")
+
+            with own.fenced(held, own.models.Savings, 1):
+                cursor.execute("SHOW lock_timeout")
+                return cursor.fetchone()
+
+    orm.withdraw(held)
+    # This stands for writers that never leave both tables free.
+    always_busy = mock.patch("fencelock._django_inheritance._wait_for_one", return_value=False)
+
+    with always_busy, ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
+        connection.exec_driver_sql(f"SELECT 1 FROM {first} FOR UPDATE")
+        block = pool.submit(read_timeout)
+        eventually(db.has_waiter)
+
+        # This writer looks for a deadlock before the block does, so it would be the one to fail.
+        connection.exec_driver_sql("SET LOCAL deadlock_timeout = '5s'")
+        connection.exec_driver_sql(f"SELECT 1 FROM {second} FOR UPDATE")
+
+    assert block.result() == ("1h",)
+
+
+@on(POSTGRES)
+@using("django")
+@pytest.mark.parametrize("model", ["Savings", "AnyAccount"])
+def test_more_rows_cause_no_more_restarts(orm: Orm, db: Database, held: Guard, model: str) -> None:
+    def count_restarts(pks: list[int]) -> int:
+        with (
+            mock.patch("fencelock._django_inheritance._wait_for_one", return_value=False),
+            mock.patch("fencelock._django_inheritance._queue_briefly", return_value=False),
+            mock.patch.object(orm.connection, "rollback", wraps=orm.connection.rollback) as restart,
+            orm.fenced_all(held, getattr(orm.models, model), pks),
+        ):
+            assert not db.is_unlocked(f"savings WHERE account_ptr_id = {pks[-1]}")
+            return restart.call_count
+
+    assert count_restarts([1, 2]) == count_restarts([1])
+
+
+@on(POSTGRES, MARIADB)
+@using("django")
+def test_subclass_is_built_from_the_values_that_the_block_waited_for(
+    orm: Orm, db: Database, held: Guard
+) -> None:
+    def read() -> object:
+        with orm.another() as own, own.fenced(held, own.models.AnyCustomer, 1) as member:
+            return member
+
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
+        connection.exec_driver_sql("UPDATE member SET points = 1000")
+        block = pool.submit(read)
+        eventually(lambda: block.done() or db.has_waiter())
+
+    member = block.result()
+    assert member.points == 1000
+    # A model that keeps a reference to a mutable value needs the field to keep that object.
+    assert member.points is member.loaded_points
+
+
+@on(POSTGRES)
+@using("django")
+def test_parent_can_have_a_schema_in_its_name(orm: Orm, db: Database, held: Guard) -> None:
+    with orm.fenced(held, orm.models.QualifiedSavings, 1) as savings:
+        orm.debit(savings)
+
+    assert db.balance() == 99
+
+
+@pytest.fixture
+def clerk(db: Database) -> Iterator[None]:
+    db.run("CREATE ROLE clerk; GRANT ALL ON ALL TABLES IN SCHEMA public TO clerk")
+    yield
+    db.run("DROP OWNED BY clerk; DROP ROLE clerk; ALTER TABLE person DISABLE ROW LEVEL SECURITY")
+
+
+@on(POSTGRES)
+@using("django")
+@pytest.mark.usefixtures("clerk")
+@pytest.mark.parametrize(
+    "restriction",
+    ["REVOKE UPDATE ON person FROM clerk", "ALTER TABLE person ENABLE ROW LEVEL SECURITY"],
+    ids=["grant", "policy"],
+)
+def test_parent_that_the_role_cannot_update_is_left_unlocked(
+    orm: Orm, db: Database, held: Guard, restriction: str
+) -> None:
+    db.run("CREATE POLICY reading ON person FOR SELECT TO clerk USING (true)")
+    db.run(restriction)
+    orm.execute("SET ROLE clerk")
+
+    with orm.fenced(held, orm.models.Patron, 1):
+        assert locked_tables(db) == TABLES[1:]
+
+
+@on(POSTGRES)
+@using("django")
+@pytest.mark.parametrize("level", ["repeatable read", "serializable"])
+def test_stricter_level_protects_a_parent_without_a_lock(
+    orm: Orm, db: Database, held: Guard, level: str
+) -> None:
+    orm.execute(f"SET default_transaction_isolation = '{level}'")
+
+    with (
+        pytest.raises(OPERATIONAL_ERRORS, match="could not serialize"),
+        orm.fenced(held, orm.models.Customer, 1) as customer,
+    ):
+        assert locked_tables(db) == ["customer"]
+        db.run("UPDATE person SET password = 7")
+        orm.debit(customer)
+
+    assert db.run("SELECT password FROM person") == [7]
 
 
 @on(POSTGRES)

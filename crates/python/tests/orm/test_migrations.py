@@ -1,7 +1,8 @@
-"""Each declaration of `fence` that we advise can be added to a table that is in use."""
+"""Migrations of a table that is in use, including each declaration of `fence` that we advise."""
 
 import re
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import sqlalchemy as sa
@@ -16,10 +17,11 @@ import fencelock.django
 import fencelock.sqlalchemy
 from examples import ROOT
 from fencelock import Guard
+from support import eventually
 
 from .database import Database
 from .holders import holder
-from .marks import on, using
+from .marks import POSTGRES, on, using
 from .orms import Django, Orm
 
 DECLARATIONS = {
@@ -126,3 +128,26 @@ def test_declaration_suits_an_existing_column_without_a_default(
     orm.commit()
 
     assert db.run("SELECT fence FROM ledger") == [0]
+
+
+@on(POSTGRES)
+@using("django", "sqlalchemy")
+@pytest.mark.parametrize("model", ["Account", "Savings"])
+def test_block_does_not_deadlock_with_a_migration_of_two_steps(
+    orm: Orm, db: Database, held: Guard, model: str
+) -> None:
+    def withdraw() -> None:
+        with orm.another() as own, own.fenced(held, getattr(own.models, model), 1) as account:
+            own.debit(account)
+
+    orm.withdraw(held)
+
+    with ThreadPoolExecutor(1) as pool, db.engine.connect() as migration:  # This rolls back.
+        migration.exec_driver_sql("CREATE INDEX ON account (balance)")
+        block = pool.submit(withdraw)
+        eventually(db.has_waiter)
+
+        migration.exec_driver_sql("ALTER TABLE account ADD COLUMN note text")
+
+    block.result()
+    assert db.balance() == 98

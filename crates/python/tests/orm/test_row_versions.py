@@ -126,3 +126,55 @@ def test_view_in_a_translated_schema_is_recognised(orm: Orm, db: Database, held:
         pass
 
     assert updates(db) == [1]
+
+
+def add_trigger(db: Database, event: str, action: str) -> None:
+    db.run(f"""
+        CREATE FUNCTION side.act() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN {action}; RETURN new; END $$;
+        CREATE TRIGGER act {event} EXECUTE FUNCTION side.act()
+    """)
+
+
+@using("django", "sqlalchemy")
+def test_reading_block_sees_what_a_trigger_stores(orm: Orm, db: Database, held: Guard) -> None:
+    add_trigger(db, "BEFORE UPDATE ON account FOR EACH ROW", "new.balance = old.balance + 1")
+
+    with orm.fenced(held, orm.models.Account, 1) as account:
+        seen = account.balance
+
+    assert seen == db.balance()
+
+
+@using("django", "sqlalchemy")
+def test_reading_block_runs_a_statement_trigger_once(orm: Orm, db: Database, held: Guard) -> None:
+    add_trigger(db, "AFTER UPDATE ON account", "INSERT INTO side.updates VALUES (0)")
+    orm.withdraw(held)
+    db.run("DELETE FROM side.updates")
+
+    with orm.fenced(held, orm.models.Account, 1):
+        pass
+
+    assert updates(db).count(0) == 1
+
+
+@using("django", "sqlalchemy")
+@pytest.mark.parametrize("event", ["INSERT", "UPDATE OF balance"])
+def test_trigger_that_ignores_the_fence_costs_no_update(
+    orm: Orm, db: Database, held: Guard, event: str
+) -> None:
+    add_trigger(db, f"BEFORE {event} ON account FOR EACH ROW", "NULL")
+
+    orm.withdraw(held)
+
+    assert updates(db) == [1]
+
+
+@using("sqlalchemy")
+def test_reading_block_sees_the_version_that_it_leaves(orm: Orm, db: Database, held: Guard) -> None:
+    db.run("INSERT INTO card VALUES (1, 1, 'Gold', 100, 0)")
+
+    with orm.fenced(held, orm.models.VersionedCard, 1) as card:
+        seen = card.xmin
+
+    assert db.run("SELECT xmin FROM card") == [seen]
