@@ -31,6 +31,9 @@ Parts = Sequence[QuerySet[Model]]
 _ROUNDS = 2
 """How often a block tries each table in step 1, and each order in step 2."""
 
+_LOCK_FAILURES = ("55P03", "40P01", 1213)
+"""The error codes of PostgreSQL's lock timeout and deadlock, and of InnoDB's deadlock."""
+
 
 class Attempts:
     """A block's progress through the steps. Its rows share it, because a restart unlocks all."""
@@ -68,7 +71,7 @@ def parts_of_query(row: QuerySet[Model]) -> Parts:
     """Returns the parts to lock of a row that has not been loaded."""
     # A second parent has a key of its own. The subquery that finds it takes no lock.
     return [
-        QuerySet(owner, using=row.db).filter(pk=Subquery(row.values(owner._meta.pk.attname)))
+        QuerySet(owner, using=row.db).filter(pk=Subquery(row.values(owner._meta.pk.attname)[:1]))
         for owner in _owners_at_risk(row.model, row.db)
     ]
 
@@ -132,14 +135,22 @@ def _queue_briefly(parts: Parts) -> bool:
         with _short_waits(first.db):
             for part in others:
                 _lock(part)
-    except OperationalError:  # A later attempt raises an error that has another, lasting cause.
+    except OperationalError as error:
+        if _code_of(error) not in _LOCK_FAILURES:
+            raise
         return False
     return True
 
 
+def _code_of(error: OperationalError) -> object:
+    """Returns the code as psycopg or a MySQL driver reports it."""
+    diagnostics = getattr(error.__cause__, "diag", None)
+    return diagnostics.sqlstate if diagnostics else error.args[0]
+
+
 @contextmanager
 def _short_waits(alias: str) -> Iterator[None]:
-    """Ends a wait before PostgreSQL looks for a deadlock, when it could abort the other waiter.
+    """Limits waits to a quarter of the time after which PostgreSQL can abort a waiter.
 
     InnoDB finds a deadlock at once, and aborts the transaction that has done less.
     """
@@ -151,8 +162,9 @@ def _short_waits(alias: str) -> Iterator[None]:
         cursor.execute("SELECT current_setting('lock_timeout')")
         (usual,) = cursor.fetchone()
         cursor.execute(
-            "SELECT set_config('lock_timeout', (setting::int / 4)::text, true) "
-            "FROM pg_catalog.pg_settings WHERE name = 'deadlock_timeout'"
+            "SELECT set_config('lock_timeout', ceil(min(setting::int) / 4.0)::text, true) "
+            "FROM pg_catalog.pg_settings "
+            "WHERE name IN ('deadlock_timeout', 'lock_timeout') AND setting <> '0'"
         )
 
         yield  # After an error, the rollback restores the setting.

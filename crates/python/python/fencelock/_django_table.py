@@ -63,7 +63,7 @@ class Table(Generic[M]):
         self._quoted_fence = connection.ops.quote_name(fence.db_column or fence.attname)
 
         self._attempts = Attempts(owner)
-        self._subclass_parts: dict[Key, Parts] = {}
+        self._earlier_rows: dict[Key, M] = {}  # These were loaded before a restart.
 
         self.model = model
         self.identity: Hashable = (self._alias, owner._meta.db_table)
@@ -135,7 +135,10 @@ class Table(Generic[M]):
         whole_rows = locking(self._visible.select_related(None).defer(None), of=["self"])
         rows: dict[Key, M] = {key: whole_rows.get(_is_row(key)) for key in keys}
 
-        self._restart_for_subclasses(rows)
+        partly_locked = {key: row for key, row in rows.items() if self._is_partly_locked(key, row)}
+        if partly_locked:
+            self._earlier_rows.update(partly_locked)
+            raise Restart
 
         for row in rows.values():
             setattr(row._state, _ALIAS, self._alias)
@@ -172,28 +175,29 @@ class Table(Generic[M]):
         self._attempts.lock(parts)
 
     def _inherited_parts(self, key: Key, fencing_token: int) -> Parts:
-        if key in self._subclass_parts:
-            return self._subclass_parts[key]
+        if key in self._earlier_rows:
+            return parts_of_instance(self._earlier_rows[key], self._alias)
 
-        # On other databases, `load` locks every table of the model.
+        # On other databases, `load` either locks every table of the model or restarts.
         if not self._is_postgres or len(owners_of(self.model)) == 1:
             return []
 
         rows: QuerySet[Model] = QuerySet(self.model, using=self._alias).order_by()
         return parts_of_query(rows.filter(_is_row(key), fence=fencing_token))
 
-    def _restart_for_subclasses(self, rows: dict[Key, M]) -> None:
-        """Restarts the block if the manager has read a subclass's own tables without a lock."""
-        unlocked = {
-            key: parts_of_instance(row, self._alias)
-            for key, row in rows.items()
-            if row._meta.concrete_model is not self.model._meta.concrete_model
-            and key not in self._subclass_parts
-        }
+    def _is_partly_locked(self, key: Key, row: M) -> bool:
+        """Returns whether `load` has read a table without the lock that it needs."""
+        if key in self._earlier_rows:
+            # The row can have become another subclass during the restart.
+            return row._meta.concrete_model is not self._earlier_rows[key]._meta.concrete_model
 
-        if any(unlocked.values()):
-            self._subclass_parts.update(unlocked)
-            raise Restart
+        # A manager can return a subclass, as those of django-polymorphic do.
+        if row._meta.concrete_model is not self.model._meta.concrete_model:
+            return bool(parts_of_instance(row, self._alias))
+
+        # Unlike MariaDB, MySQL locks only the table that `load` names.
+        can_name_tables = connections[self._alias].features.has_select_for_update_of
+        return can_name_tables and not self._is_postgres and len(owners_of(self.model)) > 1
 
 
 def _is_row(key: Key) -> Q:

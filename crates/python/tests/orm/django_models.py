@@ -128,7 +128,9 @@ class AnyAccount(Account):
 class AsMember(models.QuerySet):
     def get(self, *conditions: models.Q) -> object:
         found = super().get(*conditions)
-        return Member.objects.get(pk=found.pk) if isinstance(found, Customer) else found
+        if not isinstance(found, Customer):
+            return found
+        return Patron.objects.filter(pk=found.pk).first() or Member.objects.get(pk=found.pk)
 
 
 class AnyCustomer(Customer):

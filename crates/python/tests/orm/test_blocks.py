@@ -1,6 +1,7 @@
 """What a block commits, and which mistakes it refuses."""
 
 import gc
+import sys
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,6 +19,9 @@ from .database import Database
 from .holders import holder, refused, twins
 from .marks import MARIADB, POSTGRES, on
 from .orms import Django, Orm
+
+if sys.version_info < (3, 11):
+    from exceptiongroup import ExceptionGroup
 
 
 def test_early_return_commits(orm: Orm, db: Database, held: Guard) -> None:
@@ -59,6 +63,16 @@ def test_write_does_not_lock_a_row_that_it_refers_to(orm: Orm, db: Database, hel
 
         assert not db.is_unlocked("card")
         assert db.is_unlocked("account")
+
+
+@on("sqlite")
+def test_exception_group_leaves_the_block_unchanged(orm: Orm, held: Guard) -> None:
+    group = ExceptionGroup("several", [KeyError()])
+
+    with pytest.raises(ExceptionGroup) as caught, orm.fenced(held, orm.models.Account, 1):
+        raise group
+
+    assert caught.value is group
 
 
 def test_loss_in_the_block_rolls_back(orm: Orm, db: Database) -> None:

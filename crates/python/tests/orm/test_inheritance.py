@@ -1,9 +1,7 @@
-"""Rows that span several tables. `Customer` has the fence, a parent and two descendants."""
+"""Which tables of an inherited row a block locks, and what it reads from them."""
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
-from unittest import mock
 
 import pytest
 
@@ -11,23 +9,11 @@ from fencelock import Guard
 from support import eventually
 
 from .database import Database
-from .holders import in_two_threads, refused
+from .inherited import TABLES, locked_tables
 from .marks import MARIADB, POSTGRES, on, using
 from .orms import OPERATIONAL_ERRORS, Orm
 
-TABLES = ["person", "customer", "member", "patron"]
-
-
-@pytest.fixture(autouse=True)
-def patron(db: Database) -> None:
-    db.run("INSERT INTO person VALUES (1, 0)")
-    db.run("INSERT INTO customer VALUES (1, 100, 0)")
-    db.run("INSERT INTO member VALUES (1, 0)")
-    db.run("INSERT INTO patron VALUES (1)")
-
-
-def locked_tables(db: Database) -> list[str]:
-    return [table for table in TABLES if not db.is_unlocked(table)]
+pytestmark = pytest.mark.usefixtures("patron")
 
 
 @on(POSTGRES, MARIADB)
@@ -103,154 +89,25 @@ def test_block_reads_the_change_that_it_waited_for(orm: Orm, db: Database, held:
     assert db.run("SELECT password FROM person") == [7]
 
 
-@on(POSTGRES)
-@using("django")
-@pytest.mark.parametrize("order", [TABLES, TABLES[::-1]], ids=["save", "select_for_update"])
-def test_block_does_not_deadlock_with_a_writer_of_every_table(
-    orm: Orm, db: Database, held: Guard, order: list[str]
-) -> None:
-    def withdraw() -> None:
-        with orm.another() as own, own.fenced(held, own.models.Patron, 1) as patron:
-            own.debit(patron)
-
-    with orm.fenced(held, orm.models.Patron, 1):
-        pass  # The token is stored first, so that only the block meets the writer.
-
-    with ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
-        connection.exec_driver_sql(f"SELECT 1 FROM {order[0]} FOR UPDATE")
-        block = pool.submit(withdraw)
-        eventually(db.has_waiter)
-
-        for table in order[1:]:
-            connection.exec_driver_sql(f"SELECT 1 FROM {table} FOR UPDATE")
-
-    block.result()
-    assert db.run("SELECT balance FROM customer") == [99]
-
-
 @on(POSTGRES, MARIADB)
 @using("django")
-@pytest.mark.parametrize(
-    ("model", "child", "parent"),
-    [("AnyAccount", "savings", "account"), ("AnyCustomer", "member", "customer")],
-)
-def test_block_does_not_deadlock_with_a_writer_of_the_subclass_that_it_gets(
-    orm: Orm, db: Database, held: Guard, model: str, child: str, parent: str
-) -> None:
-    seen = []
-
-    def read() -> None:
-        with orm.another() as own, own.fenced(held, getattr(own.models, model), 1) as row:
-            seen.append(row.balance)
-
-    with ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
-        connection.exec_driver_sql(f"SELECT 1 FROM {child} FOR UPDATE")
-        block = pool.submit(read)
-        eventually(lambda: block.done() or db.has_waiter())
-
-        connection.exec_driver_sql(f"UPDATE {parent} SET balance = 7")
-
-    block.result()
-    assert seen == [7]
-
-
-@on(POSTGRES, MARIADB)
-@using("django")
-def test_block_that_is_overtaken_while_it_waits_for_a_subclass_is_refused(
+def test_table_that_a_row_gains_during_the_wait_is_locked(
     orm: Orm, db: Database, held: Guard
 ) -> None:
-    def enter() -> None:
-        with orm.another() as own, own.fenced(held, own.models.AnyAccount, 1):
-            pytest.fail("the block ran")
+    def inspect() -> list[str]:
+        with orm.another() as own, own.fenced(held, own.models.AnyCustomer, 1):
+            return locked_tables(db)
 
-    with ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
-        connection.exec_driver_sql("SELECT 1 FROM savings FOR UPDATE")
-        block = pool.submit(enter)
-        eventually(lambda: block.done() or db.has_waiter())
+    db.run("DELETE FROM patron")
 
-        connection.exec_driver_sql("UPDATE account SET fence = fence + 1")
-
-    with refused():
-        block.result()
-
-
-@on(POSTGRES)
-@using("django")
-@pytest.mark.parametrize("model", ["Savings", "AnyAccount"])
-def test_block_gets_tables_that_are_never_free_together(
-    orm: Orm, db: Database, held: Guard, model: str
-) -> None:
-    def withdraw() -> None:
-        with orm.another() as own, own.fenced(held, getattr(own.models, model), 1) as savings:
-            own.debit(savings)
-
-    orm.withdraw(held)
-
-    with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
-        writers = {it: stack.enter_context(db.engine.connect()) for it in ("account", "savings")}
-        for table, writer in writers.items():
-            writer.exec_driver_sql(f"SELECT 1 FROM {table} FOR UPDATE")
-
-        block = pool.submit(withdraw)
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
+        writer.exec_driver_sql("UPDATE member SET points = 1000")
+        block = pool.submit(inspect)
         eventually(db.has_waiter)
 
-        # In turn, each writer commits, and takes its table again unless the block has kept it.
-        for table, writer in list(writers.items()) * 20:
-            writer.commit()
-            eventually(lambda: block.done() or db.has_waiter())
-            writer.exec_driver_sql(f"SELECT 1 FROM {table} FOR UPDATE SKIP LOCKED")
+        writer.exec_driver_sql("INSERT INTO patron VALUES (1)")
 
-        assert block.done()
-
-    block.result()
-    assert db.balance() == 98
-
-
-@on(POSTGRES)
-@using("django")
-@pytest.mark.parametrize(("first", "second"), [("account", "savings"), ("savings", "account")])
-def test_block_that_queues_for_busy_tables_gives_way_in_a_deadlock(
-    orm: Orm, db: Database, held: Guard, first: str, second: str
-) -> None:
-    def read_timeout() -> tuple[str]:
-        with orm.another() as own, own.connection.cursor() as cursor:
-            cursor.execute("SET lock_timeout = '1h'; SET deadlock_timeout = '6s'")
-
-            with own.fenced(held, own.models.Savings, 1):
-                cursor.execute("SHOW lock_timeout")
-                return cursor.fetchone()
-
-    orm.withdraw(held)
-    # This stands for writers that never leave both tables free.
-    always_busy = mock.patch("fencelock._django_inheritance._wait_for_one", return_value=False)
-
-    with always_busy, ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
-        connection.exec_driver_sql(f"SELECT 1 FROM {first} FOR UPDATE")
-        block = pool.submit(read_timeout)
-        eventually(db.has_waiter)
-
-        # This writer looks for a deadlock before the block does, so it would be the one to fail.
-        connection.exec_driver_sql("SET LOCAL deadlock_timeout = '5s'")
-        connection.exec_driver_sql(f"SELECT 1 FROM {second} FOR UPDATE")
-
-    assert block.result() == ("1h",)
-
-
-@on(POSTGRES)
-@using("django")
-@pytest.mark.parametrize("model", ["Savings", "AnyAccount"])
-def test_more_rows_cause_no_more_restarts(orm: Orm, db: Database, held: Guard, model: str) -> None:
-    def count_restarts(pks: list[int]) -> int:
-        with (
-            mock.patch("fencelock._django_inheritance._wait_for_one", return_value=False),
-            mock.patch("fencelock._django_inheritance._queue_briefly", return_value=False),
-            mock.patch.object(orm.connection, "rollback", wraps=orm.connection.rollback) as restart,
-            orm.fenced_all(held, getattr(orm.models, model), pks),
-        ):
-            assert not db.is_unlocked(f"savings WHERE account_ptr_id = {pks[-1]}")
-            return restart.call_count
-
-    assert count_restarts([1, 2]) == count_restarts([1])
+    assert block.result() == TABLES
 
 
 @on(POSTGRES, MARIADB)
@@ -327,20 +184,6 @@ def test_stricter_level_protects_a_parent_without_a_lock(
     assert db.run("SELECT password FROM person") == [7]
 
 
-@on(POSTGRES)
-def test_outdated_holder_is_refused_without_waiting(orm: Orm, db: Database, held: Guard) -> None:
-    with orm.fenced(held, orm.models.Patron, 1):
-        pass
-
-    db.run("UPDATE customer SET fence = fence + 1")
-
-    with db.engine.begin() as connection:
-        connection.exec_driver_sql("SELECT 1 FROM person, customer FOR UPDATE")
-
-        with refused(), orm.fenced(held, orm.models.Patron, 1):
-            pytest.fail("the block ran")
-
-
 @on(POSTGRES, MARIADB)
 @using("django")
 def test_second_parent_with_its_own_key_is_locked(orm: Orm, db: Database, held: Guard) -> None:
@@ -351,21 +194,3 @@ def test_second_parent_with_its_own_key_is_locked(orm: Orm, db: Database, held: 
         assert locked_tables(db) == ["person", "customer"]
         assert not db.is_unlocked("address WHERE number = 9")
         assert db.is_unlocked("address WHERE number = 8")
-
-
-@pytest.mark.needs_extended
-@using("django", "sqlalchemy")
-def test_blocks_on_a_parent_and_its_descendant_do_not_deadlock(
-    orm: Orm, db: Database, held: Guard
-) -> None:
-    def withdraw(own: Orm, number: int) -> None:
-        model = own.models.Customer if number == 1 else own.models.Patron
-        for _ in range(20):
-            with own.fenced(held, model, 1) as customer:
-                own.debit(customer)
-
-    with orm.fenced(held, orm.models.Customer, 1):
-        pass  # Only a guard's later blocks may overlap.
-    in_two_threads(orm, withdraw)
-
-    assert db.run("SELECT balance FROM customer") == [60]

@@ -23,7 +23,7 @@ pytestmark = using("django")
 def warm_cache(orm: Orm, held: Guard) -> Iterator[None]:
     """Caches what it can of a block. It does not see the changes that `db` makes."""
     cache.clear()
-    with override_settings(CACHALOT_DATABASES=["default"]):
+    with override_settings(CACHALOT_DATABASES=["default"], CACHALOT_INVALIDATE_RAW=False):
         cachalot_settings.load()
     try:
         for _ in range(2):
