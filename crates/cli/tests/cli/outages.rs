@@ -280,8 +280,7 @@ fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Fixture,
 }
 
 #[test]
-#[ignore = "slow"]
-fn a_claim_lost_before_the_command_starts_does_not_end_the_wait_needs_extended() {
+fn a_claim_lost_before_the_command_starts_does_not_end_the_wait() {
     let server = RedisServer::start();
     let proxy = Proxy::start(&server);
     for command in ["run job", "run job --wait 2m --min-hold 1h", "run job --shared", "elect job"] {
