@@ -14,13 +14,14 @@ from django.db.models.signals import pre_save
 
 from . import _fencing
 from ._django_inheritance import (
-    Attempts,
-    Parts,
+    Part,
+    at_risk,
     locking,
     owners_of,
     parts_of_instance,
     parts_of_query,
 )
+from ._django_lock_order import Attempts
 from ._fencing import Found, Key, Restart
 from ._lock import Guard
 
@@ -60,9 +61,10 @@ class Table(Generic[M]):
         self._fences: QuerySet[Model] = QuerySet(owner, using=self._alias)
         self._is_postgres = connection.vendor == "postgresql"
         self._quoted_name = connection.ops.quote_name(owner._meta.db_table)
-        self._quoted_fence = connection.ops.quote_name(fence.db_column or fence.attname)
+        self._fence_column = fence.db_column or fence.attname
+        self._quoted_fence = connection.ops.quote_name(self._fence_column)
 
-        self._attempts = Attempts(owner)
+        self._attempts = Attempts(self._alias, owner)
         self._earlier_rows: dict[Key, M] = {}  # These were loaded before a restart.
 
         self.model = model
@@ -96,8 +98,9 @@ class Table(Generic[M]):
             stored = self._visible.values_list(*columns).get(_is_row(key))
             return Found(tuple(stored), has_versions=False)
 
-        sql = _fencing.HAS_VERSIONS.format(table="%s")
-        rows = self._visible.annotate(fencelock_versions=RawSQL(sql, [self._quoted_name]))
+        sql = _fencing.HAS_VERSIONS.format(table="%s", columns="%s")
+        condition = RawSQL(sql, [self._quoted_name, self._fence_column.strip('"')])
+        rows = self._visible.annotate(fencelock_versions=condition)
         *parts, has_versions = rows.values_list(*columns, "fencelock_versions").get(_is_row(key))
         return Found(tuple(parts), has_versions)
 
@@ -108,15 +111,20 @@ class Table(Generic[M]):
         except DataError as error:
             raise _fencing.narrow_column(self.model) from error
 
-    def lock_row(self, key: Key, fencing_token: int) -> bool:
-        self._lock_inherited(key, fencing_token)
+    def lock_inherited(self, keys: list[Key], fencing_token: int) -> None:
+        parts = at_risk(self._inherited_parts(keys, fencing_token), self._alias)
+        if not parts:
+            return
 
+        if self._is_postgres:
+            self._update_no_rows()  # As in `lock_version`, the table lock must come first.
+        self._attempts.lock(parts)
+
+    def lock_row(self, key: Key, fencing_token: int) -> bool:
         row = self._fences.filter(_is_row(key), fence=fencing_token)
         return bool(row.update(fence=fencing_token))
 
     def lock_version(self, key: Key, fencing_token: int) -> str | None:
-        self._lock_inherited(key, fencing_token)
-
         # This sends no statement, but makes a query cache forget the table, as `lock_row` does.
         # The cache could otherwise answer the body's `refresh_from_db` with an older row.
         self._fences.filter(fence__in=[]).update(fence=fencing_token)
@@ -135,9 +143,9 @@ class Table(Generic[M]):
         whole_rows = locking(self._visible.select_related(None).defer(None), of=["self"])
         rows: dict[Key, M] = {key: whole_rows.get(_is_row(key)) for key in keys}
 
-        partly_locked = {key: row for key, row in rows.items() if self._is_partly_locked(key, row)}
-        if partly_locked:
-            self._earlier_rows.update(partly_locked)
+        is_partly_locked = any(self._is_partly_locked(key, row) for key, row in rows.items())
+        if is_partly_locked and at_risk(self._parts_of(rows), self._alias):
+            self._earlier_rows = rows
             raise Restart
 
         for row in rows.values():
@@ -165,35 +173,30 @@ class Table(Generic[M]):
             cursor.execute(sql, [*key_parameters, *parameters])
             return [value for (value,) in cursor.fetchall()]
 
-    def _lock_inherited(self, key: Key, fencing_token: int) -> None:
-        parts = self._inherited_parts(key, fencing_token)
-        if not parts:
-            return
-
-        if self._is_postgres:
-            self._update_no_rows()  # As in `lock_version`, the table lock must come first.
-        self._attempts.lock(parts)
-
-    def _inherited_parts(self, key: Key, fencing_token: int) -> Parts:
-        if key in self._earlier_rows:
-            return parts_of_instance(self._earlier_rows[key], self._alias)
+    def _inherited_parts(self, keys: list[Key], fencing_token: int) -> list[Part]:
+        if self._earlier_rows:
+            return self._parts_of(self._earlier_rows)
 
         # On other databases, `load` either locks every table of the model or restarts.
         if not self._is_postgres or len(owners_of(self.model)) == 1:
             return []
 
         rows: QuerySet[Model] = QuerySet(self.model, using=self._alias).order_by()
-        return parts_of_query(rows.filter(_is_row(key), fence=fencing_token))
+        claimed = rows.filter(fence=fencing_token)
+        return [part for key in keys for part in parts_of_query(key, claimed.filter(_is_row(key)))]
+
+    def _parts_of(self, rows: dict[Key, M]) -> list[Part]:
+        return [part for key in rows for part in parts_of_instance(key, rows[key], self._alias)]
 
     def _is_partly_locked(self, key: Key, row: M) -> bool:
-        """Returns whether `load` has read a table without the lock that it needs."""
+        """Returns whether `load` has read a table that is not locked."""
         if key in self._earlier_rows:
             # The row can have become another subclass during the restart.
             return row._meta.concrete_model is not self._earlier_rows[key]._meta.concrete_model
 
         # A manager can return a subclass, as those of django-polymorphic do.
         if row._meta.concrete_model is not self.model._meta.concrete_model:
-            return bool(parts_of_instance(row, self._alias))
+            return True
 
         # Unlike MariaDB, MySQL locks only the table that `load` names.
         can_name_tables = connections[self._alias].features.has_select_for_update_of

@@ -1,14 +1,12 @@
 """A block on an inherited row neither deadlocks nor starves beside other writers."""
 
-import threading
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from unittest import mock
 
 import pytest
 
-from fencelock import Guard
+from fencelock import Guard, Lost
 from support import LIMIT, eventually
 
 from .database import Database
@@ -18,6 +16,18 @@ from .marks import MARIADB, POSTGRES, on, using
 from .orms import OPERATIONAL_ERRORS, Orm
 
 pytestmark = pytest.mark.usefixtures("patron")
+
+FIRST_TIMEOUT = "fencelock._django_lock_order._FIRST_TIMEOUT"
+
+
+def run_block(orm: Orm, held: Guard, model: str, pks: list[int], *settings: str) -> None:
+    """Runs an empty block on a connection of its own."""
+    with orm.another() as own:
+        for setting in settings:
+            own.execute(f"SET {setting}")
+
+        with own.fenced_all(held, getattr(own.models, model), pks):
+            pass
 
 
 @on(POSTGRES)
@@ -123,79 +133,95 @@ def test_block_gets_tables_that_are_never_free_together(
     assert db.balance() == 98
 
 
-@pytest.fixture
-def always_busy() -> Iterator[None]:
-    """Stands for writers that never leave a row's tables free together, so that a block queues."""
-    with mock.patch("fencelock._django_inheritance._wait_for_one", return_value=False):
-        yield
+@on(POSTGRES, MARIADB)
+@using("django")
+@pytest.mark.parametrize("order", [(1, 2), (2, 1)], ids=["ascending", "descending"])
+def test_block_does_not_deadlock_with_a_writer_of_several_rows(
+    orm: Orm, db: Database, held: Guard, order: tuple[int, int]
+) -> None:
+    first, second = (
+        f"SELECT 1 FROM savings WHERE account_ptr_id = {it} FOR UPDATE" for it in order
+    )
+
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
+        writer.exec_driver_sql(first)
+        block = pool.submit(run_block, orm, held, "AnyAccount", [1, 2])
+        eventually(db.has_waiter)
+
+        writer.exec_driver_sql(second)
+
+    assert block.exception() is None
+
+
+@pytest.mark.needs_extended
+@on(POSTGRES)
+@using("django")
+@mock.patch(FIRST_TIMEOUT, 7)
+def test_long_wait_in_a_deadlock_aborts_nobody(orm: Orm, db: Database, held: Guard) -> None:
+    setting = "deadlock_timeout = '6s'"
+
+    with ThreadPoolExecutor(2) as pool, db.engine.begin() as writer:
+        writer.exec_driver_sql(f"SET LOCAL {setting}")
+        writer.exec_driver_sql("UPDATE person SET password = 7")
+
+        # The block queues behind this transaction, which so becomes a part of the cycle.
+        earlier = pool.submit(db.run, f"SET LOCAL {setting}; UPDATE person SET password = 8")
+        eventually(db.has_waiter)
+
+        block = pool.submit(run_block, orm, held, "Customer", [1], setting)
+        eventually(lambda: db.run("SELECT count(*) FROM pg_locks WHERE NOT granted") == [2])
+
+        writer.exec_driver_sql("UPDATE customer SET balance = 7")
+
+    assert earlier.exception() is None
+    assert block.exception() is None
 
 
 @on(POSTGRES, MARIADB)
 @using("django")
-@pytest.mark.usefixtures("always_busy")
-def test_block_that_queues_gives_way_in_a_deadlock(orm: Orm, db: Database, held: Guard) -> None:
-    is_postgres = db.kind == "postgresql"
-    has_restarted = threading.Event()
-    is_parent_taken = threading.Event()
+def test_only_innodb_gives_up_on_tables_that_stay_busy(
+    orm: Orm, db: Database, held: Guard, caplog: pytest.LogCaptureFixture
+) -> None:
+    is_innodb = db.kind == "mysql"
+    busy_for_long = [False] * 21 + [True]
 
-    def withdraw() -> None:
-        with orm.another() as own:
-            if is_postgres:
-                own.execute("SET deadlock_timeout = '6s'")
-            rollback = own.connection.rollback
+    with (
+        mock.patch("fencelock._django_lock_order.lock_within", side_effect=busy_for_long),
+        orm.fenced(held, orm.models.AnyAccount, 1),
+    ):
+        assert not db.is_unlocked()
+        assert db.is_unlocked("savings WHERE account_ptr_id = 1") == is_innodb
 
-            def roll_back_and_pause() -> None:
-                rollback()
-                has_restarted.set()
-                assert is_parent_taken.wait(LIMIT)
-
-            with (
-                mock.patch.object(own.connection, "rollback", roll_back_and_pause),
-                own.fenced(held, own.models.AnyAccount, 1) as savings,
-            ):
-                own.debit(savings)
-
-    with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
-        block = pool.submit(withdraw)
-        assert has_restarted.wait(LIMIT)
-
-        writer.exec_driver_sql("UPDATE account SET balance = 7")
-        is_parent_taken.set()
-        eventually(db.has_waiter)
-
-        if is_postgres:  # The writer looks for a deadlock first, so it would be the one to fail.
-            writer.exec_driver_sql("SET LOCAL deadlock_timeout = '5s'")
-        writer.exec_driver_sql("SELECT 1 FROM savings FOR UPDATE")
-
-    block.result()
-    assert db.balance() == 6
+    assert ("update_fields" in caplog.text) == is_innodb
 
 
 @on(POSTGRES)
 @using("django")
-@pytest.mark.usefixtures("always_busy")
-def test_block_that_has_queued_restores_the_lock_timeout(orm: Orm, held: Guard) -> None:
-    orm.execute("SET lock_timeout = '1h'")
-
-    with orm.fenced(held, orm.models.Savings, 1), orm.connection.cursor() as cursor:
-        cursor.execute("SHOW lock_timeout")
-
-        assert cursor.fetchone() == ("1h",)
-
-
-@on(POSTGRES)
-@using("django")
-@pytest.mark.usefixtures("always_busy")
-def test_block_that_queues_can_be_cancelled(orm: Orm, db: Database, held: Guard) -> None:
-    def enter() -> None:
+@mock.patch(FIRST_TIMEOUT, LIMIT)
+def test_timed_wait_restores_the_statement_timeout(orm: Orm, db: Database, held: Guard) -> None:
+    def timeout_in_block() -> str:
         with orm.another() as own:
-            own.execute("SET deadlock_timeout = '1h'")
-            with own.fenced(held, own.models.Customer, 1):
-                pytest.fail("the block ran")
+            own.execute("SET statement_timeout = '1h'")
+
+            with own.fenced(held, own.models.Customer, 1), own.connection.cursor() as cursor:
+                cursor.execute("SHOW statement_timeout")
+                return cursor.fetchone()[0]
 
     with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
         writer.exec_driver_sql("SELECT 1 FROM person FOR UPDATE")
-        block = pool.submit(enter)
+        block = pool.submit(timeout_in_block)
+        eventually(db.has_waiter)
+
+    assert block.result() == "1h"
+
+
+@on(POSTGRES)
+@using("django")
+@mock.patch(FIRST_TIMEOUT, LIMIT)
+def test_timed_wait_can_be_cancelled(orm: Orm, db: Database, held: Guard) -> None:
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
+        writer.exec_driver_sql("SELECT 1 FROM person FOR UPDATE")
+        block = pool.submit(run_block, orm, held, "Customer", [1], "deadlock_timeout = '1h'")
         eventually(db.has_waiter)
 
         db.run("SELECT pg_cancel_backend(pid) FROM pg_locks WHERE NOT granted")
@@ -206,19 +232,36 @@ def test_block_that_queues_can_be_cancelled(orm: Orm, db: Database, held: Guard)
 
 @on(POSTGRES)
 @using("django")
-@pytest.mark.parametrize("model", ["Savings", "AnyAccount"])
-@pytest.mark.usefixtures("always_busy")
-def test_more_rows_cause_no_more_restarts(orm: Orm, db: Database, held: Guard, model: str) -> None:
-    def count_restarts(pks: list[int]) -> int:
-        with (
-            mock.patch("fencelock._django_inheritance._queue_briefly", return_value=False),
-            mock.patch.object(orm.connection, "rollback", wraps=orm.connection.rollback) as restart,
-            orm.fenced_all(held, getattr(orm.models, model), pks),
-        ):
-            assert not db.is_unlocked(f"savings WHERE account_ptr_id = {pks[-1]}")
-            return restart.call_count
+@pytest.mark.parametrize("kind", ["lock", "statement"])
+def test_timeout_of_the_connection_ends_the_wait(
+    orm: Orm, db: Database, held: Guard, kind: str
+) -> None:
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
+        writer.exec_driver_sql("SELECT 1 FROM person FOR UPDATE")
+        block = pool.submit(run_block, orm, held, "Customer", [1], f"{kind}_timeout = '300ms'")
 
-    assert count_restarts([1, 2]) == count_restarts([1])
+        with pytest.raises(OPERATIONAL_ERRORS, match=f"{kind} timeout"):
+            block.result(LIMIT)
+
+
+@on(POSTGRES)
+@using("django")
+def test_block_does_not_restart_without_its_lock(orm: Orm, db: Database, held: Guard) -> None:
+    with orm.fenced(held, orm.models.Customer, 1):
+        pass  # The token is stored first, so that only the block meets the writers.
+
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
+        writer.exec_driver_sql("SELECT 1 FROM person FOR UPDATE")
+
+        with db.engine.begin() as other_writer:
+            other_writer.exec_driver_sql("SELECT 1 FROM customer FOR UPDATE")
+            block = pool.submit(run_block, orm, held, "Customer", [1])
+            eventually(db.has_waiter)
+
+            held.release()
+
+        with pytest.raises(Lost):
+            block.result(LIMIT)
 
 
 @on(POSTGRES)
@@ -227,6 +270,8 @@ def test_outdated_holder_is_refused_without_waiting(orm: Orm, db: Database, held
         pass
 
     db.run("UPDATE customer SET fence = fence + 1")
+    orm.execute("SET deadlock_timeout = '1ms'")  # This leaves no time for a timed wait.
+    orm.commit()
 
     with db.engine.begin() as connection:
         connection.exec_driver_sql("SELECT 1 FROM person, customer FOR UPDATE")

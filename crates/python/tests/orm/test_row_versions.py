@@ -16,7 +16,15 @@ from .orms import Orm
 
 pytestmark = on(POSTGRES)
 
-COUNT_UPDATES = "CREATE TRIGGER count AFTER UPDATE ON {} FOR EACH ROW EXECUTE FUNCTION side.count()"
+COUNT_UPDATES = (
+    "CREATE CONSTRAINT TRIGGER count AFTER UPDATE ON {} INITIALLY DEFERRED "
+    "FOR EACH ROW EXECUTE FUNCTION side.count()"
+)
+PARTITIONED = """
+    CREATE TABLE side.account (LIKE public.account) PARTITION BY RANGE (id);
+    CREATE TABLE side.part PARTITION OF side.account DEFAULT;
+    INSERT INTO side.account TABLE public.account
+"""
 VIEW = "CREATE VIEW side.account AS TABLE public.account"
 
 
@@ -80,13 +88,9 @@ def test_update_that_the_block_waited_for_is_not_taken_for_its_own(
 
 @using("django", "sqlalchemy")
 def test_row_of_a_partitioned_table_is_updated_once(orm: Orm, db: Database, held: Guard) -> None:
-    orm.execute(f"""
-        CREATE TABLE side.account (LIKE public.account) PARTITION BY RANGE (id);
-        CREATE TABLE side.part PARTITION OF side.account DEFAULT;
-        INSERT INTO side.account TABLE public.account;
-        {COUNT_UPDATES.format("side.account")};
-        SET search_path = side
-    """)
+    db.run(PARTITIONED)
+    db.run(COUNT_UPDATES.format("side.account"))
+    orm.execute("SET search_path = side")
     orm.commit()
 
     with orm.fenced_all(held, orm.models.Account, [1, 2]) as (account, _):
@@ -144,6 +148,65 @@ def test_reading_block_sees_what_a_trigger_stores(orm: Orm, db: Database, held: 
         seen = account.balance
 
     assert seen == db.balance()
+
+
+CLOSE_BOOKS = "INSERT INTO side.updates VALUES (0)"
+ARE_BOOKS_OPEN = "NOT EXISTS (SELECT 1 FROM side.updates WHERE id = 0)"
+
+
+@using("django", "sqlalchemy")
+@pytest.mark.parametrize(
+    "event",
+    [
+        "AFTER UPDATE ON side.account",
+        "BEFORE UPDATE OF fence ON side.account",
+        "BEFORE UPDATE ON side.part",
+    ],
+    ids=["after", "column", "partition"],
+)
+def test_body_can_make_a_trigger_reject_further_updates(
+    orm: Orm, db: Database, held: Guard, event: str
+) -> None:
+    db.run(PARTITIONED)
+    add_trigger(db, f"{event} FOR EACH ROW", f"ASSERT {ARE_BOOKS_OPEN}")
+    orm.execute("SET search_path = side")
+    orm.commit()
+
+    with orm.fenced(held, orm.models.Account, 1):
+        orm.execute(CLOSE_BOOKS)
+
+    assert updates(db) == [0]
+
+
+@using("sqlalchemy")
+def test_body_can_make_a_trigger_reject_an_automatic_column(
+    orm: Orm, db: Database, held: Guard
+) -> None:
+    db.run("INSERT INTO page (id, kind, version, fence) VALUES (1, 'page', 1, 0)")
+    add_trigger(db, "BEFORE UPDATE OF edited ON page FOR EACH ROW", f"ASSERT {ARE_BOOKS_OPEN}")
+
+    with orm.fenced(held, orm.models.Page, 1):
+        orm.execute(CLOSE_BOOKS)
+
+    assert updates(db) == [0]
+
+
+@using("django", "sqlalchemy")
+def test_body_can_make_a_policy_reject_further_updates(orm: Orm, db: Database, held: Guard) -> None:
+    db.run(f"""
+        CREATE TABLE side.account AS TABLE public.account;
+        ALTER TABLE side.account ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY books ON side.account USING (true) WITH CHECK ({ARE_BOOKS_OPEN});
+        GRANT USAGE ON SCHEMA side TO clerk;
+        GRANT ALL ON side.account, side.updates TO clerk
+    """)
+    orm.execute("SET search_path = side; SET ROLE clerk")
+    orm.commit()
+
+    with orm.fenced(held, orm.models.Account, 1):
+        orm.execute(CLOSE_BOOKS)
+
+    assert updates(db) == [0]
 
 
 @using("django", "sqlalchemy")
