@@ -4,27 +4,36 @@ No fixed order of tables avoids deadlocks, because `save` locks a parent before 
 `select_for_update` does the opposite. If a part stays busy, the block therefore restarts its
 transaction, and waits for that part while it holds no other. Busy parts may never be free together,
 so each attempt waits longer for the others.
+
+A timed wait never reaches the front of a long queue, and leaving a part unlocked would lose
+updates. The last resort is therefore to wait without a limit, as `save` does, which can deadlock.
 """
 
 from __future__ import annotations
 
-import logging
+import time
 
-from django.db import connections
+from django.db import OperationalError, connections
 from django.db.models import Model
 
 from ._django_inheritance import Part
-from ._django_timed_lock import lock_within
+from ._django_timed_lock import error_code, lock_within
 from ._fencing import Restart
 
 _FIRST_TIMEOUT = 0.01
 """How many seconds the first attempt waits for a part while it holds others."""
 
 _TIMEOUT_STEP = 0.1
-"""What each restart adds. A writer that locks in the opposite order loses the whole timeout."""
+"""How many seconds a restart adds. It is small, because a deadlock lasts until the timeout."""
 
-_INNODB_ATTEMPTS = 6
-"""`lock_within` only polls on InnoDB, so it never gets a part that always has a queue."""
+_TIMED_ATTEMPTS = 4
+"""The least number of attempts before the last resort."""
+
+_TIMED_SECONDS = 10
+"""The least time before the last resort on PostgreSQL. On InnoDB, more polling would not help."""
+
+_DEADLOCK = ("40P01", 1213)
+"""The error codes of PostgreSQL and InnoDB."""
 
 
 class Attempts:
@@ -32,46 +41,62 @@ class Attempts:
 
     def __init__(self, alias: str, owner_of_fence: type[Model]) -> None:
         self._alias = alias
+        self._is_postgres = connections[alias].vendor == "postgresql"
         self._owner_of_fence = owner_of_fence
-        self._busy: list[Part] = []  # Each of these has ended an attempt.
+        self._started = time.monotonic()
+
+        self._timed_out: list[Part] = []
+        self._deadlocked: list[Part] = []
 
     def lock(self, parts: list[Part]) -> None:
-        """Locks the parts, which are sorted by row, or raises `Restart`, or gives up on InnoDB."""
-        if self._must_give_up():
-            logging.getLogger("fencelock").warning(
-                "`fenced` could not lock every table of a %s, so a plain `save` in its block can "
-                "undo another's change; save with `update_fields`",
-                self._owner_of_fence.__name__,
-            )
-            return
+        """Locks the parts, which are sorted by row, or raises `Restart`."""
+        if self._needs_last_resort():
+            self._lock_without_timeout(parts)
+        else:
+            self._lock_with_timeout(parts)
 
+    def _needs_last_resort(self) -> bool:
+        if not connections[self._alias].features.has_select_for_update_skip_locked:
+            return True
+        if self._is_postgres and time.monotonic() - self._started < _TIMED_SECONDS:
+            return False
+        return len(self._timed_out) >= _TIMED_ATTEMPTS
+
+    def _lock_with_timeout(self, parts: list[Part]) -> None:
+        timeout = _FIRST_TIMEOUT + _TIMEOUT_STEP * len(self._timed_out)
+        owners = {part.owner for part in parts}
         holds_a_part = False
-        for part in self._in_order(parts):
-            if not holds_a_part:
-                holds_a_part = part.lock()
-            elif not self._lock_further(part):
-                self._busy.append(part)
+
+        for part in _in_order(parts, self._owner_of_fence, self._timed_out):
+            # The first attempt begins with the locks and the order of a block on a plain model.
+            is_plain = not self._timed_out and part.owner is self._owner_of_fence
+
+            if is_plain or not holds_a_part:
+                holds_a_part |= part.lock()
+            elif not lock_within(part, timeout, owners):
+                self._timed_out.append(part)
                 raise Restart
 
-    def _in_order(self, parts: list[Part]) -> list[Part]:
-        # Writers that take a table first in one row usually do so in the others too.
-        leader = self._busy[-1].owner if self._busy else self._owner_of_fence
-        by_table = sorted(parts, key=lambda part: part.owner is not leader)
+    def _lock_without_timeout(self, parts: list[Part]) -> None:
+        # InnoDB aborts the transaction that has written less. A block that locks the child first
+        # conflicts only with a `save` that has written the parent, and so is usually the victim.
+        child = max((part.owner for part in parts), key=lambda owner: len(owner.__mro__))
+        leader = self._owner_of_fence if self._is_postgres else child
 
-        recency = {part: attempt for attempt, part in enumerate(self._busy, start=1)}
-        return sorted(by_table, key=lambda part: -recency.get(part, 0))
+        for part in _in_order(parts, leader, self._deadlocked):
+            try:
+                part.lock()
+            except OperationalError as error:
+                if error_code(error) not in _DEADLOCK:
+                    raise
+                self._deadlocked.append(part)
+                raise Restart from error
 
-    def _lock_further(self, part: Part) -> bool:
-        if not self._busy and part.owner is self._owner_of_fence:
-            part.lock()  # So far, these are the locks and the order of a block on a plain model.
-            return True
 
-        return lock_within(part, _FIRST_TIMEOUT + _TIMEOUT_STEP * len(self._busy))
+def _in_order(parts: list[Part], leader: type[Model], failed: list[Part]) -> list[Part]:
+    """Sorts the parts that have failed to the front, latest first, and then the leading table's."""
+    if failed:  # Writers that take a table first in one row usually do so in the others too.
+        leader = failed[-1].owner
 
-    def _must_give_up(self) -> bool:
-        connection = connections[self._alias]
-        if connection.vendor == "postgresql":
-            return False
-
-        can_poll = connection.features.has_select_for_update_skip_locked
-        return not can_poll or len(self._busy) >= _INNODB_ATTEMPTS
+    recency = {part: attempt for attempt, part in enumerate(failed, start=1)}
+    return sorted(parts, key=lambda part: (-recency.get(part, 0), part.owner is not leader))

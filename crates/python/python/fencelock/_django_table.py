@@ -92,9 +92,9 @@ class Table(Generic[M]):
                 self._update_no_rows()
             yield
 
-    def find(self, key: Key) -> Found:
+    def find(self, key: Key, *, check_versions: bool = False) -> Found:
         columns = [field.attname for field in self.model._meta.pk_fields]
-        if not self._is_postgres:
+        if not check_versions or not self._is_postgres:
             stored = self._visible.values_list(*columns).get(_is_row(key))
             return Found(tuple(stored), has_versions=False)
 

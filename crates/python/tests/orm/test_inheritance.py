@@ -167,6 +167,29 @@ def test_parent_that_the_role_cannot_update_is_left_unlocked(
 
 @on(POSTGRES)
 @using("django")
+@pytest.mark.usefixtures("clerk")
+def test_role_that_cannot_see_waiters_can_wait(
+    orm: Orm, db: Database, held: Guard, request: pytest.FixtureRequest
+) -> None:
+    def inspect() -> list[str]:
+        with orm.another() as own:
+            own.execute("SET ROLE clerk")
+            with own.fenced(held, own.models.Patron, 1):
+                return locked_tables(db)
+
+    db.run("REVOKE SELECT ON pg_locks FROM PUBLIC")
+    request.addfinalizer(lambda: db.run("GRANT SELECT ON pg_locks TO PUBLIC"))
+
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
+        writer.exec_driver_sql("SELECT 1 FROM person FOR UPDATE")
+        block = pool.submit(inspect)
+        eventually(lambda: block.done() or db.has_waiter())
+
+    assert block.result() == TABLES
+
+
+@on(POSTGRES)
+@using("django")
 @pytest.mark.parametrize("level", ["repeatable read", "serializable"])
 def test_stricter_level_protects_a_parent_without_a_lock(
     orm: Orm, db: Database, held: Guard, level: str

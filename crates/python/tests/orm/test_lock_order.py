@@ -1,5 +1,6 @@
-"""A block on an inherited row neither deadlocks nor starves beside other writers."""
+"""A block on an inherited row gives way to other writers, but gets its tables in the end."""
 
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from unittest import mock
@@ -18,6 +19,9 @@ from .orms import OPERATIONAL_ERRORS, Orm
 pytestmark = pytest.mark.usefixtures("patron")
 
 FIRST_TIMEOUT = "fencelock._django_lock_order._FIRST_TIMEOUT"
+TIMED_ATTEMPTS = "fencelock._django_lock_order._TIMED_ATTEMPTS"
+TIMED_SECONDS = "fencelock._django_lock_order._TIMED_SECONDS"
+LOCK_WITHIN = "fencelock._django_lock_order.lock_within"
 
 
 def run_block(orm: Orm, held: Guard, model: str, pks: list[int], *settings: str) -> None:
@@ -179,20 +183,67 @@ def test_long_wait_in_a_deadlock_aborts_nobody(orm: Orm, db: Database, held: Gua
 
 @on(POSTGRES, MARIADB)
 @using("django")
-def test_only_innodb_gives_up_on_tables_that_stay_busy(
-    orm: Orm, db: Database, held: Guard, caplog: pytest.LogCaptureFixture
-) -> None:
-    is_innodb = db.kind == "mysql"
-    busy_for_long = [False] * 21 + [True]
-
+@mock.patch(TIMED_SECONDS, 0)
+def test_last_resort_follows_longer_and_longer_waits(orm: Orm, db: Database, held: Guard) -> None:
     with (
-        mock.patch("fencelock._django_lock_order.lock_within", side_effect=busy_for_long),
+        mock.patch(LOCK_WITHIN, side_effect=[False] * 4) as lock_within,
         orm.fenced(held, orm.models.AnyAccount, 1),
     ):
-        assert not db.is_unlocked()
-        assert db.is_unlocked("savings WHERE account_ptr_id = 1") == is_innodb
+        assert not db.is_unlocked("savings WHERE account_ptr_id = 1")
 
-    assert ("update_fields" in caplog.text) == is_innodb
+    timeouts = [call.args[1] for call in lock_within.call_args_list]
+    assert timeouts == pytest.approx([0.01, 0.11, 0.21, 0.31])
+
+
+@on(POSTGRES)
+@using("django")
+def test_restart_takes_the_busy_table_first_in_every_row(orm: Orm, held: Guard) -> None:
+    with (
+        mock.patch(LOCK_WITHIN, side_effect=[False, True, True, True]) as lock_within,
+        orm.fenced_all(held, orm.models.Savings, [1, 2]),
+    ):
+        pass
+
+    parts = [call.args[0] for call in lock_within.call_args_list]
+    busy, *after_restart = [(part.owner.__name__, *part.key) for part in parts]
+    assert busy == ("Savings", 1)
+    assert after_restart == [("Savings", 2), ("Account", 1), ("Account", 2)]
+
+
+@on(MARIADB)
+@using("django")
+@mock.patch(TIMED_ATTEMPTS, 0)
+def test_last_resort_on_innodb_gives_way_to_a_save(orm: Orm, db: Database, held: Guard) -> None:
+    has_restarted = threading.Event()
+    is_parent_taken = threading.Event()
+
+    def withdraw() -> None:
+        with orm.another() as own:
+            rollback = own.connection.rollback
+
+            def roll_back_and_pause() -> None:
+                rollback()
+                has_restarted.set()
+                assert is_parent_taken.wait(LIMIT)
+
+            with (
+                mock.patch.object(own.connection, "rollback", roll_back_and_pause),
+                own.fenced(held, own.models.AnyAccount, 1) as savings,
+            ):
+                own.debit(savings)
+
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
+        block = pool.submit(withdraw)
+        assert has_restarted.wait(LIMIT)
+
+        writer.exec_driver_sql("UPDATE account SET balance = 7")
+        is_parent_taken.set()
+        eventually(db.has_waiter)
+
+        writer.exec_driver_sql("SELECT 1 FROM savings FOR UPDATE")
+
+    block.result()
+    assert db.balance() == 6
 
 
 @on(POSTGRES)
@@ -246,7 +297,25 @@ def test_timeout_of_the_connection_ends_the_wait(
 
 @on(POSTGRES)
 @using("django")
-def test_block_does_not_restart_without_its_lock(orm: Orm, db: Database, held: Guard) -> None:
+@mock.patch(FIRST_TIMEOUT, LIMIT)
+def test_lock_timeout_does_not_fail_a_timed_wait(orm: Orm, db: Database, held: Guard) -> None:
+    waits = set()
+
+    def has_waited_twice() -> bool:
+        waits.update(db.run("SELECT waitstart FROM pg_locks WHERE waitstart IS NOT NULL"))
+        return len(waits) >= 2
+
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
+        writer.exec_driver_sql("SELECT 1 FROM person FOR UPDATE")
+        block = pool.submit(run_block, orm, held, "Customer", [1], "lock_timeout = '100ms'")
+        eventually(lambda: block.done() or has_waited_twice())
+
+    assert block.exception() is None
+
+
+@on(POSTGRES)
+@using("django")
+def test_block_does_not_restart_after_a_release(orm: Orm, db: Database, held: Guard) -> None:
     with orm.fenced(held, orm.models.Customer, 1):
         pass  # The token is stored first, so that only the block meets the writers.
 

@@ -233,6 +233,16 @@ def test_trigger_that_ignores_the_fence_costs_no_update(
     assert updates(db) == [1]
 
 
+@using("django", "sqlalchemy")
+def test_disabled_trigger_costs_no_update(orm: Orm, db: Database, held: Guard) -> None:
+    add_trigger(db, "BEFORE UPDATE ON account FOR EACH ROW", "NULL")
+    db.run("ALTER TABLE account DISABLE TRIGGER act")
+
+    orm.withdraw(held)
+
+    assert updates(db) == [1]
+
+
 @using("sqlalchemy")
 def test_reading_block_sees_the_version_that_it_leaves(orm: Orm, db: Database, held: Guard) -> None:
     db.run("INSERT INTO card VALUES (1, 1, 'Gold', 100, 0)")
