@@ -2,15 +2,17 @@
 
 No fixed order of tables avoids deadlocks, because `save` locks a parent before its child, and
 `select_for_update` does the opposite. If a part stays busy, the block therefore restarts its
-transaction, and waits for that part while it holds no other. Busy parts may never be free together,
-so each attempt waits longer for the others.
+transaction, and waits for that part while it holds no other. Busy parts might never be free at the
+same time, so each attempt waits longer for the others.
 
 A timed wait never reaches the front of a long queue, and leaving a part unlocked would lose
-updates. The last resort is therefore to wait without a limit, as `save` does, which can deadlock.
+updates. The last resort is therefore to wait without a limit, as a `save` in the block would.
+That can deadlock, and the block restarts if it is the victim.
 """
 
 from __future__ import annotations
 
+import math
 import time
 
 from django.db import OperationalError, connections
@@ -41,10 +43,9 @@ class Attempts:
 
     def __init__(self, alias: str, owner_of_fence: type[Model]) -> None:
         self._alias = alias
-        self._is_postgres = connections[alias].vendor == "postgresql"
         self._owner_of_fence = owner_of_fence
-        self._started = time.monotonic()
 
+        self._first_timeout_at = math.inf
         self._timed_out: list[Part] = []
         self._deadlocked: list[Part] = []
 
@@ -56,11 +57,14 @@ class Attempts:
             self._lock_with_timeout(parts)
 
     def _needs_last_resort(self) -> bool:
-        if not connections[self._alias].features.has_select_for_update_skip_locked:
+        connection = connections[self._alias]
+        if not connection.features.has_select_for_update_skip_locked:
             return True
-        if self._is_postgres and time.monotonic() - self._started < _TIMED_SECONDS:
+        if len(self._timed_out) < _TIMED_ATTEMPTS:
             return False
-        return len(self._timed_out) >= _TIMED_ATTEMPTS
+
+        waited = time.monotonic() - self._first_timeout_at
+        return connection.vendor != "postgresql" or waited >= _TIMED_SECONDS
 
     def _lock_with_timeout(self, parts: list[Part]) -> None:
         timeout = _FIRST_TIMEOUT + _TIMEOUT_STEP * len(self._timed_out)
@@ -74,16 +78,12 @@ class Attempts:
             if is_plain or not holds_a_part:
                 holds_a_part |= part.lock()
             elif not lock_within(part, timeout, owners):
+                self._first_timeout_at = min(self._first_timeout_at, time.monotonic())
                 self._timed_out.append(part)
                 raise Restart
 
     def _lock_without_timeout(self, parts: list[Part]) -> None:
-        # InnoDB aborts the transaction that has written less. A block that locks the child first
-        # conflicts only with a `save` that has written the parent, and so is usually the victim.
-        child = max((part.owner for part in parts), key=lambda owner: len(owner.__mro__))
-        leader = self._owner_of_fence if self._is_postgres else child
-
-        for part in _in_order(parts, leader, self._deadlocked):
+        for part in _in_order(parts, self._owner_of_fence, self._deadlocked):
             try:
                 part.lock()
             except OperationalError as error:

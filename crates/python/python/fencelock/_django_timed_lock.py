@@ -38,7 +38,8 @@ _CANCELLED = "57014"
 def lock_within(part: Part, timeout: float, owners: set[type[Model]]) -> bool:
     """Locks the part if it exists, or returns false if it stays busy for `timeout` seconds.
 
-    `owners` has the model of every table in which the block locks rows.
+    `owners` has the model of every table in which the block locks rows. Polling cannot tell a
+    missing part from a busy one, but the caller's next attempt can.
     """
     if part.try_lock():
         return True

@@ -1,6 +1,5 @@
 """A block on an inherited row gives way to other writers, but gets its tables in the end."""
 
-import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from unittest import mock
@@ -168,7 +167,7 @@ def test_long_wait_in_a_deadlock_aborts_nobody(orm: Orm, db: Database, held: Gua
         writer.exec_driver_sql(f"SET LOCAL {setting}")
         writer.exec_driver_sql("UPDATE person SET password = 7")
 
-        # The block queues behind this transaction, which so becomes a part of the cycle.
+        # The block queues behind this transaction, which therefore becomes part of the cycle.
         earlier = pool.submit(db.run, f"SET LOCAL {setting}; UPDATE person SET password = 8")
         eventually(db.has_waiter)
 
@@ -213,37 +212,52 @@ def test_restart_takes_the_busy_table_first_in_every_row(orm: Orm, held: Guard) 
 @on(MARIADB)
 @using("django")
 @mock.patch(TIMED_ATTEMPTS, 0)
-def test_last_resort_on_innodb_gives_way_to_a_save(orm: Orm, db: Database, held: Guard) -> None:
-    has_restarted = threading.Event()
-    is_parent_taken = threading.Event()
-
-    def withdraw() -> None:
-        with orm.another() as own:
-            rollback = own.connection.rollback
-
-            def roll_back_and_pause() -> None:
-                rollback()
-                has_restarted.set()
-                assert is_parent_taken.wait(LIMIT)
-
-            with (
-                mock.patch.object(own.connection, "rollback", roll_back_and_pause),
-                own.fenced(held, own.models.AnyAccount, 1) as savings,
-            ):
-                own.debit(savings)
-
+def test_block_that_innodb_aborts_restarts(orm: Orm, db: Database, held: Guard) -> None:
     with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
-        block = pool.submit(withdraw)
-        assert has_restarted.wait(LIMIT)
-
-        writer.exec_driver_sql("UPDATE account SET balance = 7")
-        is_parent_taken.set()
+        # InnoDB spares the transaction that has written more.
+        writer.exec_driver_sql("UPDATE person SET password = 7")
+        writer.exec_driver_sql("SELECT 1 FROM savings FOR UPDATE")
+        block = pool.submit(run_block, orm, held, "AnyAccount", [1])
         eventually(db.has_waiter)
 
-        writer.exec_driver_sql("SELECT 1 FROM savings FOR UPDATE")
+        writer.exec_driver_sql("UPDATE account SET balance = 7")
 
-    block.result()
-    assert db.balance() == 6
+    assert block.exception() is None
+
+
+@on(POSTGRES)
+@using("django")
+@mock.patch(
+    "fencelock._django_lock_order.Attempts._needs_last_resort", mock.Mock(return_value=True)
+)
+def test_block_that_postgres_aborts_restarts(orm: Orm, db: Database, held: Guard) -> None:
+    child_first = (
+        "SET LOCAL deadlock_timeout = '1h';"
+        "SELECT 1 FROM savings FOR UPDATE; SELECT 1 FROM account FOR UPDATE"
+    )
+    orm.withdraw(held)
+
+    with ThreadPoolExecutor(2) as pool, db.engine.begin() as holder:
+        holder.exec_driver_sql("SELECT 1 FROM account FOR UPDATE")
+        block = pool.submit(run_block, orm, held, "Savings", [1])
+        eventually(db.has_waiter)
+
+        writer = pool.submit(db.run, child_first)
+        eventually(lambda: db.run("SELECT count(*) FROM pg_locks WHERE NOT granted") == [2])
+
+    assert writer.exception() is None
+    assert block.exception() is None
+
+
+@on(POSTGRES)
+@using("django")
+@mock.patch(TIMED_SECONDS, 3600)
+def test_quick_failures_do_not_reach_the_last_resort(orm: Orm, held: Guard) -> None:
+    with (
+        mock.patch(LOCK_WITHIN, side_effect=[False] * 9 + [True]) as lock_within,
+        orm.fenced(held, orm.models.Savings, 1),
+    ):
+        assert lock_within.call_count == 10
 
 
 @on(POSTGRES)
