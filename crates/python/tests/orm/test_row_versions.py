@@ -210,6 +210,19 @@ def test_body_can_make_a_policy_reject_further_updates(orm: Orm, db: Database, h
 
 
 @using("django", "sqlalchemy")
+def test_body_can_make_a_check_reject_further_updates(orm: Orm, db: Database, held: Guard) -> None:
+    db.run(f"""
+        CREATE FUNCTION side.is_open() RETURNS boolean LANGUAGE sql AS 'SELECT {ARE_BOOKS_OPEN}';
+        ALTER TABLE account ADD CHECK (side.is_open())
+    """)
+
+    with orm.fenced(held, orm.models.Account, 1):
+        orm.execute(CLOSE_BOOKS)
+
+    assert updates(db) == [0, 1]
+
+
+@using("django", "sqlalchemy")
 def test_reading_block_runs_a_statement_trigger_once(orm: Orm, db: Database, held: Guard) -> None:
     add_trigger(db, "AFTER UPDATE ON account", "INSERT INTO side.updates VALUES (0)")
     orm.withdraw(held)
