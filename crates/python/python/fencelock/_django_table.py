@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+import logging
 from collections.abc import Hashable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any, Generic, TypeVar
@@ -13,16 +15,7 @@ from django.db.models.expressions import RawSQL
 from django.db.models.signals import pre_save
 
 from . import _fencing
-from ._django_inheritance import (
-    Part,
-    at_risk,
-    locking,
-    owners_of,
-    parts_of_instance,
-    parts_of_query,
-)
-from ._django_lock_order import Attempts
-from ._fencing import Found, Key, Restart
+from ._fencing import Found, Key
 from ._lock import Guard
 
 M = TypeVar("M", bound=Model)
@@ -45,6 +38,9 @@ _ALIAS = "fencelock_alias"
 _ENDED = "fencelock_ended"
 """The attribute of an instance's `_state` that has its key once its block has ended."""
 
+_PARTLY_LOCKED = "fencelock_partly_locked"
+"""The attribute of an instance's `_state` that says whether its block leaves a table unlocked."""
+
 
 class Table(Generic[M]):
     """Implements `_fencing.Table`."""
@@ -63,9 +59,6 @@ class Table(Generic[M]):
         self._quoted_name = connection.ops.quote_name(owner._meta.db_table)
         self._fence_column = fence.db_column or fence.attname
         self._quoted_fence = connection.ops.quote_name(self._fence_column)
-
-        self._attempts = Attempts(self._alias, owner)
-        self._earlier_rows: dict[Key, M] = {}  # These were loaded before a restart.
 
         self.model = model
         self.identity: Hashable = (self._alias, owner._meta.db_table)
@@ -89,7 +82,7 @@ class Table(Generic[M]):
 
             if connection.vendor == "sqlite":
                 # SQLite waits for another writer only if the transaction has not read yet.
-                self._update_no_rows()
+                self._fences.filter(RawSQL("0 = 1", [], BooleanField())).update(fence=0)
             yield
 
     def find(self, key: Key, *, check_versions: bool = False) -> Found:
@@ -111,15 +104,6 @@ class Table(Generic[M]):
         except DataError as error:
             raise _fencing.narrow_column(self.model) from error
 
-    def lock_inherited(self, keys: list[Key], fencing_token: int) -> None:
-        parts = at_risk(self._inherited_parts(keys, fencing_token), self._alias)
-        if not parts:
-            return
-
-        if self._is_postgres:
-            self._update_no_rows()  # As in `lock_version`, the table lock must come first.
-        self._attempts.lock(parts)
-
     def lock_row(self, key: Key, fencing_token: int) -> bool:
         row = self._fences.filter(_is_row(key), fence=fencing_token)
         return bool(row.update(fence=fencing_token))
@@ -138,19 +122,20 @@ class Table(Generic[M]):
     def read_fence(self, key: Key) -> list[int | None]:
         return list(self._fences.filter(_is_row(key)).order_by().values_list("fence", flat=True))
 
-    def load(self, keys: list[Key]) -> dict[Key, M]:
+    def load(self, key: Key) -> M:
+        features = connections[self._alias].features
         # A deferred field would be read later, and possibly from a replica.
-        whole_rows = locking(self._visible.select_related(None).defer(None), of=["self"])
-        rows: dict[Key, M] = {key: whole_rows.get(_is_row(key)) for key in keys}
+        whole_rows = self._visible.select_related(None).defer(None)
+        locking = whole_rows.select_for_update(
+            of=("self",) if features.has_select_for_update_of else (),
+            # PostgreSQL's plain FOR UPDATE blocks foreign-key checks, and so causes deadlocks.
+            no_key=features.has_select_for_no_key_update,
+        )
+        row: M = locking.get(_is_row(key))
 
-        is_partly_locked = any(self._is_partly_locked(key, row) for key, row in rows.items())
-        if is_partly_locked and at_risk(self._parts_of(rows), self._alias):
-            self._earlier_rows = rows
-            raise Restart
-
-        for row in rows.values():
-            setattr(row._state, _ALIAS, self._alias)
-        return rows
+        setattr(row._state, _ALIAS, self._alias)
+        setattr(row._state, _PARTLY_LOCKED, self._is_partly_locked(row))
+        return row
 
     def flush(self) -> None:
         """Does nothing, because Django defers no writes."""
@@ -158,9 +143,6 @@ class Table(Generic[M]):
     def forbid_saving(self, row: M, held: Guard) -> None:
         setattr(row._state, _ALIAS, None)
         setattr(row._state, _ENDED, row.pk)
-
-    def _update_no_rows(self) -> None:
-        self._fences.filter(RawSQL("0 = 1", [], BooleanField())).update(fence=0)
 
     def _execute(self, template: str, key: Key, *parameters: object) -> list[Any]:
         """Runs a statement that a `QuerySet` cannot express, and returns its only column."""
@@ -173,34 +155,23 @@ class Table(Generic[M]):
             cursor.execute(sql, [*key_parameters, *parameters])
             return [value for (value,) in cursor.fetchall()]
 
-    def _inherited_parts(self, keys: list[Key], fencing_token: int) -> list[Part]:
-        if self._earlier_rows:
-            return self._parts_of(self._earlier_rows)
+    def _is_partly_locked(self, row: M) -> bool:
+        """Returns whether multi-table inheritance stores a field in a table that is not locked.
 
-        # On other databases, `load` either locks every table of the model or restarts.
-        if not self._is_postgres or len(owners_of(self.model)) == 1:
-            return []
+        Locking those tables would expose a block that never writes them to timeouts and deadlocks.
+        """
+        features = connections[self._alias].features
+        if not features.has_select_for_update:  # SQLite locks the whole database.
+            return False
 
-        rows: QuerySet[Model] = QuerySet(self.model, using=self._alias).order_by()
-        claimed = rows.filter(fence=fencing_token)
-        return [part for key in keys for part in parts_of_query(key, claimed.filter(_is_row(key)))]
+        if features.has_select_for_update_of:
+            locked = {self._fences.model, self.model._meta.concrete_model}
+        else:
+            locked = {field.model for field in self.model._meta.concrete_fields}
 
-    def _parts_of(self, rows: dict[Key, M]) -> list[Part]:
-        return [part for key in rows for part in parts_of_instance(key, rows[key], self._alias)]
-
-    def _is_partly_locked(self, key: Key, row: M) -> bool:
-        """Returns whether `load` has read a table that is not locked."""
-        if key in self._earlier_rows:
-            # The row can have become another subclass during the restart.
-            return row._meta.concrete_model is not self._earlier_rows[key]._meta.concrete_model
-
-        # A manager can return a subclass, as those of django-polymorphic do.
-        if row._meta.concrete_model is not self.model._meta.concrete_model:
-            return True
-
-        # Unlike MariaDB, MySQL locks only the table that `load` names.
-        can_name_tables = connections[self._alias].features.has_select_for_update_of
-        return can_name_tables and not self._is_postgres and len(owners_of(self.model)) > 1
+        # The row can be of a subclass, as with the managers of django-polymorphic.
+        saved = {field.model for field in row._meta.concrete_fields if not field.primary_key}
+        return not saved <= locked
 
 
 def _is_row(key: Key) -> Q:
@@ -224,7 +195,9 @@ def _fence_of(model: type[Model]) -> BigIntegerField[int, int]:
     return field
 
 
-def _refuse_unfenced_save(instance: object, using: str | None = None, **_: object) -> None:
+def _check_save(
+    instance: object, using: str | None = None, update_fields: object = None, **_: object
+) -> None:
     if not isinstance(instance, Model):  # Other libraries send the signal for their own objects.
         return
 
@@ -240,6 +213,19 @@ def _refuse_unfenced_save(instance: object, using: str | None = None, **_: objec
     if ended is not None and ended == instance.pk:
         raise _fencing.saved_outside_block(instance)
 
+    is_partly_locked = alias is not None and getattr(instance._state, _PARTLY_LOCKED, False)
+    if is_partly_locked and update_fields is None:
+        _warn_once_of_unlocked_table(instance._meta.label)
+
+
+@functools.cache
+def _warn_once_of_unlocked_table(model: str) -> None:
+    logging.getLogger("fencelock").warning(
+        "`save()` writes a table of %s that `fenced` does not lock, so it can undo another "
+        "transaction's change; pass `update_fields`",
+        model,
+    )
+
 
 # This covers every model, because a cached instance can come from another process's block.
-pre_save.connect(_refuse_unfenced_save, weak=False, dispatch_uid=__name__)
+pre_save.connect(_check_save, weak=False, dispatch_uid=__name__)

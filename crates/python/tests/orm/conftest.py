@@ -58,12 +58,3 @@ def orm(request: pytest.FixtureRequest, db: Database) -> Iterator[Orm]:
 def held() -> Iterator[Guard]:
     with holder() as guard:
         yield guard
-
-
-@pytest.fixture
-def patron(db: Database) -> None:
-    """Stores a row in each of `inherited.TABLES`."""
-    db.run("INSERT INTO person VALUES (1, 0)")
-    db.run("INSERT INTO customer VALUES (1, 100, 0)")
-    db.run("INSERT INTO member VALUES (1, 0)")
-    db.run("INSERT INTO patron VALUES (1)")

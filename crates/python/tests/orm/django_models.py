@@ -83,26 +83,10 @@ class Member(Customer):
     class Meta:
         db_table = "member"
 
-    def __init__(self, *values: object, **fields: object) -> None:
-        super().__init__(*values, **fields)
-        self.loaded_points = self.points
-
 
 class Patron(Member):
     class Meta:
         db_table = "patron"
-
-
-class Address(models.Model):
-    number = models.IntegerField(primary_key=True)
-
-    class Meta:
-        db_table = "address"
-
-
-class Resident(Customer, Address):
-    class Meta:
-        db_table = "resident"
 
 
 class CustomerProxy(Customer):

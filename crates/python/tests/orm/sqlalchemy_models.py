@@ -4,12 +4,10 @@ import uuid
 
 from sqlalchemy import (
     BigInteger,
-    Column,
     FetchedValue,
     ForeignKey,
     Integer,
     String,
-    Table,
     TypeDecorator,
 )
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
@@ -85,15 +83,6 @@ class Member(Customer):
 class Patron(Member):
     __tablename__ = "patron"
     member_ptr_id = mapped_column(ForeignKey("member.customer_ptr_id"), primary_key=True)
-
-
-Table("address", Base.metadata, Column("number", Integer, primary_key=True))
-Table(
-    "resident",
-    Base.metadata,
-    Column("customer_ptr_id", Integer, primary_key=True),
-    Column("address_ptr_id", Integer),
-)
 
 
 class Seat(Base):

@@ -1,22 +1,40 @@
-"""Which tables of an inherited row a block locks, and what it reads from them."""
+"""Rows that span several tables. `Customer` has the fence, a parent and two descendants."""
 
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from fencelock import Guard
+from fencelock._django_table import _warn_once_of_unlocked_table
 from support import eventually
 
 from .database import Database
-from .inherited import TABLES, locked_tables
+from .holders import in_two_threads, refused
 from .marks import MARIADB, POSTGRES, on, using
 from .orms import OPERATIONAL_ERRORS, Orm
 
-pytestmark = pytest.mark.usefixtures("patron")
+TABLES = ["person", "customer", "member", "patron"]
+
+
+@pytest.fixture(autouse=True)
+def patron(db: Database) -> None:
+    db.run("INSERT INTO person VALUES (1, 0)")
+    db.run("INSERT INTO customer VALUES (1, 100, 0)")
+    db.run("INSERT INTO member VALUES (1, 0)")
+    db.run("INSERT INTO patron VALUES (1)")
+
+
+@pytest.fixture(autouse=True)
+def forget_warnings() -> None:
+    _warn_once_of_unlocked_table.cache_clear()
+
+
+def locked_tables(db: Database) -> list[str]:
+    return [table for table in TABLES if not db.is_unlocked(table)]
 
 
 @on(POSTGRES, MARIADB)
+@using("sqlalchemy", "asyncio")
 @pytest.mark.parametrize(("model", "depth"), [("Customer", 2), ("Member", 3), ("Patron", 4)])
 def test_block_locks_exactly_the_tables_of_its_model(
     orm: Orm, db: Database, held: Guard, model: str, depth: int
@@ -25,19 +43,89 @@ def test_block_locks_exactly_the_tables_of_its_model(
         assert locked_tables(db) == TABLES[:depth]
 
 
-@on(POSTGRES, MARIADB)
-@using("django")
-def test_proxy_locks_the_tables_of_its_model(orm: Orm, db: Database, held: Guard) -> None:
-    with orm.fenced(held, orm.models.CustomerProxy, 1):
-        assert locked_tables(db) == ["person", "customer"]
+@on(POSTGRES)
+@using("sqlalchemy", "asyncio")
+@pytest.mark.parametrize(("table", "column"), [("person", "password"), ("member", "points")])
+def test_change_to_another_table_during_the_block_survives(
+    orm: Orm, db: Database, held: Guard, table: str, column: str
+) -> None:
+    with ThreadPoolExecutor(1) as pool, orm.fenced(held, orm.models.Patron, 1) as patron:
+        change = pool.submit(db.run, f"UPDATE {table} SET {column} = 7")
+        eventually(lambda: change.done() or db.has_waiter())
+        orm.debit(patron)
+
+    assert db.run(f"SELECT {column} FROM {table}") == [7]
+    assert db.run("SELECT balance FROM customer") == [99]
 
 
-@on(POSTGRES, MARIADB)
+@on(POSTGRES)
+@using("sqlalchemy", "asyncio")
+def test_block_reads_the_change_that_it_waited_for(orm: Orm, db: Database, held: Guard) -> None:
+    def withdraw() -> None:
+        with orm.another() as own, own.fenced(held, own.models.Customer, 1) as customer:
+            own.debit(customer)
+
+    with ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
+        connection.exec_driver_sql("UPDATE person SET password = 7")
+        block = pool.submit(withdraw)
+        eventually(lambda: block.done() or db.has_waiter())
+
+    block.result()
+    assert db.run("SELECT password FROM person") == [7]
+
+
+@on(POSTGRES)
 @using("django")
-def test_subclass_that_the_manager_returns_is_locked(orm: Orm, db: Database, held: Guard) -> None:
-    with orm.fenced(held, orm.models.AnyAccount, 1) as account:
-        assert isinstance(account, orm.models.Savings)
-        assert not db.is_unlocked("savings WHERE account_ptr_id = 1")
+@pytest.mark.parametrize("model", ["Patron", "AnyCustomer"])
+@pytest.mark.parametrize(("table", "column"), [("person", "password"), ("member", "points")])
+def test_save_with_update_fields_neither_awaits_nor_undoes_a_change(
+    orm: Orm, db: Database, held: Guard, model: str, table: str, column: str
+) -> None:
+    orm.execute("SET lock_timeout = '1s'")
+
+    with db.engine.connect() as writer:
+        writer.exec_driver_sql(f"UPDATE {table} SET {column} = 7")
+
+        with orm.fenced(held, getattr(orm.models, model), 1) as row:
+            writer.commit()
+            row.balance -= 1
+            row.save(update_fields=["balance"])
+
+    assert db.run(f"SELECT {column} FROM {table}") == [7]
+    assert db.run("SELECT balance FROM customer") == [99]
+
+
+@using("django")
+@pytest.mark.parametrize(
+    ("model", "tables_with_fields"),
+    [
+        ("Account", ["account WHERE id = 1"]),
+        ("Savings", ["account WHERE id = 1"]),
+        ("AnyAccount", ["account WHERE id = 1"]),
+        ("Customer", TABLES[:2]),
+        ("CustomerProxy", TABLES[:2]),
+        ("Patron", TABLES[:3]),
+        ("AnyCustomer", TABLES[:3]),
+    ],
+)
+def test_plain_save_warns_once_if_it_writes_an_unlocked_table(
+    orm: Orm,
+    db: Database,
+    held: Guard,
+    caplog: pytest.LogCaptureFixture,
+    model: str,
+    tables_with_fields: list[str],
+) -> None:
+    with orm.fenced(held, getattr(orm.models, model), 1) as row:
+        is_exposed = any(db.is_unlocked(table) for table in tables_with_fields)
+
+        row.save(update_fields=["balance"])
+        assert "update_fields" not in caplog.text
+
+        row.save()
+        row.save()
+
+    assert caplog.text.count("update_fields") == int(is_exposed)
 
 
 def test_polymorphic_model_can_be_fenced(orm: Orm, db: Database, held: Guard) -> None:
@@ -61,131 +149,12 @@ def test_model_that_is_loaded_from_a_subquery_can_be_fenced(
 
 
 @on(POSTGRES)
-@pytest.mark.parametrize(("table", "column"), [("person", "password"), ("member", "points")])
-def test_change_to_another_table_during_the_block_survives(
-    orm: Orm, db: Database, held: Guard, table: str, column: str
-) -> None:
-    with ThreadPoolExecutor(1) as pool, orm.fenced(held, orm.models.Patron, 1) as patron:
-        change = pool.submit(db.run, f"UPDATE {table} SET {column} = 7")
-        eventually(lambda: change.done() or db.has_waiter())
-        orm.debit(patron)
-
-    assert db.run(f"SELECT {column} FROM {table}") == [7]
-    assert db.run("SELECT balance FROM customer") == [99]
-
-
-@on(POSTGRES)
-def test_block_reads_the_change_that_it_waited_for(orm: Orm, db: Database, held: Guard) -> None:
-    def withdraw() -> None:
-        with orm.another() as own, own.fenced(held, own.models.Customer, 1) as customer:
-            own.debit(customer)
-
-    with ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
-        connection.exec_driver_sql("UPDATE person SET password = 7")
-        block = pool.submit(withdraw)
-        eventually(lambda: block.done() or db.has_waiter())
-
-    block.result()
-    assert db.run("SELECT password FROM person") == [7]
-
-
-@on(POSTGRES, MARIADB)
-@using("django")
-def test_table_that_a_row_gains_during_the_wait_is_locked(
-    orm: Orm, db: Database, held: Guard
-) -> None:
-    def inspect() -> list[str]:
-        with orm.another() as own, own.fenced(held, own.models.AnyCustomer, 1):
-            return locked_tables(db)
-
-    db.run("DELETE FROM patron")
-
-    with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
-        writer.exec_driver_sql("UPDATE member SET points = 1000")
-        block = pool.submit(inspect)
-        eventually(db.has_waiter)
-
-        writer.exec_driver_sql("INSERT INTO patron VALUES (1)")
-
-    assert block.result() == TABLES
-
-
-@on(POSTGRES, MARIADB)
-@using("django")
-def test_subclass_is_built_from_the_values_that_the_block_waited_for(
-    orm: Orm, db: Database, held: Guard
-) -> None:
-    def read() -> object:
-        with orm.another() as own, own.fenced(held, own.models.AnyCustomer, 1) as member:
-            return member
-
-    with ThreadPoolExecutor(1) as pool, db.engine.begin() as connection:
-        connection.exec_driver_sql("UPDATE member SET points = 1000")
-        block = pool.submit(read)
-        eventually(lambda: block.done() or db.has_waiter())
-
-    member = block.result()
-    assert member.points == 1000
-    # A model that keeps a reference to a mutable value needs the field to keep that object.
-    assert member.points is member.loaded_points
-
-
-@on(POSTGRES)
 @using("django")
 def test_parent_can_have_a_schema_in_its_name(orm: Orm, db: Database, held: Guard) -> None:
     with orm.fenced(held, orm.models.QualifiedSavings, 1) as savings:
         orm.debit(savings)
 
     assert db.balance() == 99
-
-
-@pytest.fixture
-def clerk(db: Database) -> Iterator[None]:
-    db.run("CREATE ROLE clerk; GRANT ALL ON ALL TABLES IN SCHEMA public TO clerk")
-    yield
-    db.run("DROP OWNED BY clerk; DROP ROLE clerk; ALTER TABLE person DISABLE ROW LEVEL SECURITY")
-
-
-@on(POSTGRES)
-@using("django")
-@pytest.mark.usefixtures("clerk")
-@pytest.mark.parametrize(
-    "restriction",
-    ["REVOKE UPDATE ON person FROM clerk", "ALTER TABLE person ENABLE ROW LEVEL SECURITY"],
-    ids=["grant", "policy"],
-)
-def test_parent_that_the_role_cannot_update_is_left_unlocked(
-    orm: Orm, db: Database, held: Guard, restriction: str
-) -> None:
-    db.run("CREATE POLICY reading ON person FOR SELECT TO clerk USING (true)")
-    db.run(restriction)
-    orm.execute("SET ROLE clerk")
-
-    with orm.fenced(held, orm.models.Patron, 1):
-        assert locked_tables(db) == TABLES[1:]
-
-
-@on(POSTGRES)
-@using("django")
-@pytest.mark.usefixtures("clerk")
-def test_role_that_cannot_see_waiters_can_wait(
-    orm: Orm, db: Database, held: Guard, request: pytest.FixtureRequest
-) -> None:
-    def inspect() -> list[str]:
-        with orm.another() as own:
-            own.execute("SET ROLE clerk")
-            with own.fenced(held, own.models.Patron, 1):
-                return locked_tables(db)
-
-    db.run("REVOKE SELECT ON pg_locks FROM PUBLIC")
-    request.addfinalizer(lambda: db.run("GRANT SELECT ON pg_locks TO PUBLIC"))
-
-    with ThreadPoolExecutor(1) as pool, db.engine.begin() as writer:
-        writer.exec_driver_sql("SELECT 1 FROM person FOR UPDATE")
-        block = pool.submit(inspect)
-        eventually(lambda: block.done() or db.has_waiter())
-
-    assert block.result() == TABLES
 
 
 @on(POSTGRES)
@@ -207,13 +176,33 @@ def test_stricter_level_protects_a_parent_without_a_lock(
     assert db.run("SELECT password FROM person") == [7]
 
 
-@on(POSTGRES, MARIADB)
-@using("django")
-def test_second_parent_with_its_own_key_is_locked(orm: Orm, db: Database, held: Guard) -> None:
-    db.run("INSERT INTO address VALUES (8), (9)")
-    db.run("INSERT INTO resident VALUES (1, 9)")
+@on(POSTGRES)
+def test_outdated_holder_is_refused_without_waiting(orm: Orm, db: Database, held: Guard) -> None:
+    with orm.fenced(held, orm.models.Patron, 1):
+        pass
 
-    with orm.fenced(held, orm.models.Resident, 1):
-        assert locked_tables(db) == ["person", "customer"]
-        assert not db.is_unlocked("address WHERE number = 9")
-        assert db.is_unlocked("address WHERE number = 8")
+    db.run("UPDATE customer SET fence = fence + 1")
+
+    with db.engine.begin() as connection:
+        connection.exec_driver_sql("SELECT 1 FROM person, customer FOR UPDATE")
+
+        with refused(), orm.fenced(held, orm.models.Patron, 1):
+            pytest.fail("the block ran")
+
+
+@pytest.mark.needs_extended
+@using("django", "sqlalchemy")
+def test_blocks_on_a_parent_and_its_descendant_do_not_deadlock(
+    orm: Orm, db: Database, held: Guard
+) -> None:
+    def withdraw(own: Orm, number: int) -> None:
+        model = own.models.Customer if number == 1 else own.models.Patron
+        for _ in range(20):
+            with own.fenced(held, model, 1) as customer:
+                own.debit(customer)
+
+    with orm.fenced(held, orm.models.Customer, 1):
+        pass  # Only a guard's later blocks may overlap.
+    in_two_threads(orm, withdraw)
+
+    assert db.run("SELECT balance FROM customer") == [60]
