@@ -222,7 +222,7 @@ def _check_save(
 def _warn_once_of_unlocked_table(model: str) -> None:
     logging.getLogger("fencelock").warning(
         "`save()` writes a table of %s that `fenced` does not lock, so it can undo another "
-        "transaction's change; pass `update_fields`",
+        "transaction's change; name only the fields that you changed in `update_fields`",
         model,
     )
 

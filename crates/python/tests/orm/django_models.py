@@ -109,16 +109,16 @@ class AnyAccount(Account):
         proxy = True
 
 
-class AsMember(models.QuerySet):
+class AsPatron(models.QuerySet):
     def get(self, *conditions: models.Q) -> object:
         found = super().get(*conditions)
         if not isinstance(found, Customer):
             return found
-        return Patron.objects.filter(pk=found.pk).first() or Member.objects.get(pk=found.pk)
+        return Patron.objects.get(pk=found.pk)
 
 
 class AnyCustomer(Customer):
-    objects = AsMember.as_manager()
+    objects = AsPatron.as_manager()
 
     class Meta:
         proxy = True
