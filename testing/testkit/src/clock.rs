@@ -61,7 +61,7 @@ impl ServerClock {
         command.env("LD_PRELOAD", shim()).env("FENCELOCK_CLOCK_FILE", &self.path);
     }
 
-    /// Makes each step wait for the server at `url`. Valkey 9 reads the wall clock only in its
+    /// Makes each step wait for the server at `url`. Valkey 9.1 reads the wall clock only in its
     /// cron, and extrapolates with the monotonic clock in between.
     pub(crate) fn caches_time(&self, url: String) {
         self.caches_time.set(url).expect("the URL is set only once");
