@@ -2,7 +2,7 @@
 
 use std::{fmt, future::Future};
 
-use fencelock_core::{LimitSet, Mode, SetLimitRequest, Token};
+use fencelock_core::{InspectRequest, LimitSet, LockName, Mode, Moment, SetLimitRequest, Token};
 
 use super::{
     Mutex, Queued,
@@ -320,6 +320,8 @@ impl Semaphore {
             return Err(named(Error::new(ErrorKind::Unsupported, what)));
         }
 
+        self.measure_round_trip(names.first()).await.map_err(named)?;
+
         let mut request = SetLimitRequest::new(names.first().clone(), limit);
         request.retain = context.settings.retain;
         let by = context.timeouts().acknowledged();
@@ -337,6 +339,25 @@ impl Semaphore {
             LimitSet::Set { before, used } => Ok(LimitChange { before, used }),
             LimitSet::Foreign(kind) => Err(named(Error::foreign(names.first(), &kind, &mode))),
             _ => Err(named(Error::unexpected_reply())),
+        }
+    }
+
+    /// Reads `name` if the store waits for acknowledgements and has not replied yet, because the
+    /// time that an acknowledgement gets depends on the round trip.
+    async fn measure_round_trip(&self, name: &LockName) -> Result<(), Error> {
+        let context = self.base.context();
+        let timeouts = context.timeouts();
+        let acknowledgement = context.store.capabilities().acknowledgement;
+        if acknowledgement.is_zero() || timeouts.knows_round_trip() {
+            return Ok(());
+        }
+
+        let request = InspectRequest::new(name.clone());
+        let by = timeouts.single(Moment::NEVER);
+        match context.call(context.store.inspect(&request, by)).await.result {
+            Err(error) if error.is_transient() => Err(Error::from_non_acquire(error)),
+            // The store may allow the change although it refuses this read.
+            _ => Ok(()),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Tests replication and failovers of Redis.
 
+mod first_limit;
 mod ownership;
 mod planned;
 mod replication;
