@@ -10,7 +10,10 @@ use std::sync::Arc;
 use fencelock_redis::RedisStore;
 use fencelock_store::Subscription;
 use fencelock_testkit::RedisServer;
-use proptest::{prelude::*, test_runner::TestRunner};
+use proptest::{
+    prelude::*,
+    test_runner::{RngSeed, TestRunner},
+};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::support::{Subscriber, native};
@@ -38,12 +41,16 @@ impl Harness {
     fn run<S: Strategy>(
         &self,
         source_file: &'static str,
-        cases: u32,
+        cases: Cases,
         sequences: &S,
         test: impl Fn(S::Value),
     ) {
-        let config =
-            ProptestConfig { cases, source_file: Some(source_file), ..ProptestConfig::default() };
+        let config = ProptestConfig {
+            cases: cases.count,
+            rng_seed: cases.seed,
+            source_file: Some(source_file),
+            ..ProptestConfig::default()
+        };
         let outcome = TestRunner::new(config).run(sequences, |sequence| {
             self.server.cli(&["FLUSHALL"]);
             let _ = self.subscriber.take();
@@ -56,8 +63,25 @@ impl Harness {
     }
 }
 
-/// Returns how many sequences to run. `PROPTEST_CASES` overrides both numbers.
-fn cases(usual: u32, soak: u32) -> u32 {
-    let default = if std::env::var_os("FENCELOCK_SOAK").is_some() { soak } else { usual };
-    std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(default)
+/// Which sequences a test generates.
+#[derive(Clone, Copy)]
+struct Cases {
+    count: u32,
+    seed: RngSeed,
+}
+
+impl Cases {
+    /// Selects the same sequences in each run, so that what a short sample covers is not left to
+    /// chance.
+    fn sample(count: u32) -> Self {
+        Self { count, seed: RngSeed::Fixed(0) }
+    }
+
+    /// Selects new sequences in each run. `PROPTEST_CASES` overrides both numbers.
+    fn random(usual: u32, soak: u32) -> Self {
+        let default = if std::env::var_os("FENCELOCK_SOAK").is_some() { soak } else { usual };
+        let requested = std::env::var("PROPTEST_CASES").ok().and_then(|count| count.parse().ok());
+
+        Self { count: requested.unwrap_or(default), seed: ProptestConfig::default().rng_seed }
+    }
 }

@@ -28,7 +28,7 @@ use fencelock_testkit::RedisServer;
 use proptest::prelude::*;
 
 use super::{
-    Harness, cases,
+    Cases, Harness,
     layout::{self, Stored},
 };
 use crate::support::{Subscriber, name, names, soon};
@@ -349,10 +349,40 @@ impl Pair<'_> {
 const NAMES: [&str; 3] = ["a", "b%", "c\n"];
 const KEYS: [&str; 3] = ["fencelock:a", "fencelock:b%25", "fencelock:c%0A"];
 
+/// The modes, the steps, and whether the requests are batched.
+type Sequence = ([Mode; MODES], Vec<Step>, bool);
+
+fn any_sequence() -> impl Strategy<Value = Sequence> {
+    (modes(), prop::collection::vec(step(), 1..40), any::<bool>())
+}
+
+fn extended_cases() -> Cases {
+    Cases::random(150, 4_000)
+}
+
+#[test]
+fn random_operations_match_the_table_in_a_sample() {
+    compare_sequences(&any_sequence(), Cases::sample(60));
+}
+
 #[test]
 #[ignore = "slow"]
 fn random_operations_match_the_table_needs_extended() {
-    compare_sequences(&(modes(), prop::collection::vec(step(), 1..40), any::<bool>()));
+    compare_sequences(&any_sequence(), extended_cases());
+}
+
+/// Two tokens share one name and never wait, so `seize.lua` often meets a released record.
+#[test]
+fn reused_name_matches_the_table_in_a_sample() {
+    let call = |token: u8| Args::new([0], token, 60_000, 600_000);
+    let acquire = (0..2u8, fences()).prop_map(move |(token, (floor, fence))| {
+        Step::Acquire(Args { floor, fence, ..call(token) }, 0)
+    });
+    let release = (0..2u8).prop_map(move |token| Step::Call(Call::Release(call(token))));
+
+    let modes = Just(std::array::from_fn(|_| Mode::Exclusive));
+    let steps = prop::collection::vec(prop_oneof![2 => acquire, 1 => release], 12);
+    compare_sequences(&(modes, steps, any::<bool>()), Cases::sample(100));
 }
 
 /// Each token keeps its names, so that sets often move between queues with their reservations.
@@ -379,11 +409,11 @@ fn waiting_sets_match_the_table_needs_extended() {
         1 => prop::sample::select(vec![600u64, 4_000]).prop_map(Step::Advance),
     ];
     let modes = Just(std::array::from_fn(|_| Mode::Exclusive));
-    compare_sequences(&(modes, prop::collection::vec(step, 10..40), Just(false)));
+    compare_sequences(&(modes, prop::collection::vec(step, 10..40), Just(false)), extended_cases());
 }
 
-fn compare_sequences(sequence: &impl Strategy<Value = ([Mode; MODES], Vec<Step>, bool)>) {
-    let (harness, cases) = (Harness::start(), cases(150, 4_000));
+fn compare_sequences(sequence: &impl Strategy<Value = Sequence>, cases: Cases) {
+    let harness = Harness::start();
     let Harness { subscription, subscriber, store, server, runtime } = &harness;
     let offset = std::cell::Cell::new(Duration::ZERO);
     let (compared, cut_short) = (std::cell::Cell::new(0u32), std::cell::Cell::new(0u32));
@@ -420,8 +450,9 @@ fn compare_sequences(sequence: &impl Strategy<Value = ([Mode; MODES], Vec<Step>,
     });
     println!("{} replies compared, {} sequences cut short", compared.get(), cut_short.get());
     assert!(
-        cut_short.get() <= cases / 10,
-        "{} of {cases} sequences were cut short",
-        cut_short.get()
+        cut_short.get() <= cases.count / 10,
+        "{} of {} sequences were cut short",
+        cut_short.get(),
+        cases.count
     );
 }

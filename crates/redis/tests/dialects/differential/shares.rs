@@ -25,7 +25,7 @@ use proptest::{
     sample::{Index, select},
 };
 
-use super::{Harness, cases, layout};
+use super::{Cases, Harness, layout};
 use crate::{
     released_scripts::Release,
     support::{Subscriber, name},
@@ -260,16 +260,15 @@ fn codes(response: &Response) -> &'static str {
     }
 }
 
-fn compare_sequences(releases: &[Release]) {
-    let cases = cases(60, 2_000);
+fn compare_sequences(releases: &[Release], cases: Cases) {
     compare_sequences_after(1, releases, cases);
 
     let summaries = compare_sequences_after(13, releases, cases);
-    assert!(summaries > 5 * cases, "only {summaries} steps left a summary");
+    assert!(summaries > 5 * cases.count, "only {summaries} steps left a summary");
 }
 
 /// Runs sequences that start with `first_holders` acquires. Returns how many steps left a summary.
-fn compare_sequences_after(first_holders: usize, releases: &[Release], cases: u32) -> u32 {
+fn compare_sequences_after(first_holders: usize, releases: &[Release], cases: Cases) -> u32 {
     let harness = Harness::start();
     let Harness { subscription, subscriber, store, server, runtime } = &harness;
     // Wakeups from another connection are not ordered with our replies.
@@ -300,14 +299,23 @@ fn compare_sequences_after(first_holders: usize, releases: &[Release], cases: u3
     summaries.get()
 }
 
+fn extended_cases() -> Cases {
+    Cases::random(60, 2_000)
+}
+
+#[test]
+fn current_scripts_match_the_table_in_a_sample() {
+    compare_sequences(&[], Cases::sample(20));
+}
+
 #[test]
 #[ignore = "slow"]
 fn current_scripts_match_the_table_needs_extended() {
-    compare_sequences(&[]);
+    compare_sequences(&[], extended_cases());
 }
 
 #[test]
 #[ignore = "needs the git history"]
 fn released_and_current_scripts_match_the_table_needs_extended_needs_history() {
-    compare_sequences(&Release::all());
+    compare_sequences(&Release::all(), extended_cases());
 }
