@@ -5,6 +5,7 @@ use fencelock::ErrorKind;
 
 /// A code that `fencelock` itself exits with. A command's own code is passed through unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(strum::VariantArray))]
 #[repr(u8)]
 pub(crate) enum Exit {
     /// `show`: the lock is free.
@@ -12,6 +13,8 @@ pub(crate) enum Exit {
     /// A flag, value or name is invalid, the operation is unsupported, or `--store` names a missing
     /// database.
     Usage = 64,
+    /// `run --cron`: the lock's key contains unrelated data.
+    Foreign = 65,
     /// The store is unreachable or full, or the outcome is unknown.
     Unavailable = 69,
     /// An error in fencelock or the operating system.
@@ -66,6 +69,7 @@ pub(crate) const TABLE: &[(&str, &str)] = &[
         "invalid flag, value or name; unsupported operation; names in\n\
          different Cluster slots; or --store names a missing database",
     ),
+    ("65", "run --cron: other data at the lock's key"),
     ("69", "store unreachable, full or too slow; no quorum; or unknown outcome"),
     ("70", "internal error, or the output could not be written"),
     (
@@ -98,22 +102,13 @@ pub(crate) fn table() -> String {
 
 #[cfg(test)]
 mod tests {
+    use strum::VariantArray;
+
     use super::*;
 
     #[test]
     fn every_code_of_the_enum_is_in_the_table() {
-        for exit in [
-            Exit::Free,
-            Exit::Usage,
-            Exit::Unavailable,
-            Exit::Internal,
-            Exit::Busy,
-            Exit::Denied,
-            Exit::Config,
-            Exit::Lost,
-            Exit::NotExecutable,
-            Exit::NotFound,
-        ] {
+        for exit in Exit::VARIANTS {
             let code = exit.code().to_string();
             assert!(TABLE.iter().any(|(listed, _)| *listed == code), "{exit:?}");
         }

@@ -21,12 +21,13 @@ pub(super) fn defaults(others: &[Layer]) -> Result<Layer, Failure> {
         0 => format!("{}s", min_hold.as_secs()),
         _ => format!("{}ms", min_hold.as_millis()),
     };
+    let foreign_exit_code = Exit::Foreign.code().to_string();
 
     let mut layer = Layer::default();
     for (key, value) in [
         (Key::NoWait, "true"),
         (Key::ConflictExitCode, "0"),
-        (Key::ForeignExitCode, "65"),
+        (Key::ForeignExitCode, &foreign_exit_code),
         (Key::Quiet, "true"),
         (Key::MinHold, &min_hold),
         (Key::ConnectTimeout, CONNECT_TIMEOUT),

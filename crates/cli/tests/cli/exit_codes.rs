@@ -247,11 +247,17 @@ fn help_table_matches_observed_codes() {
     let port = fencelock_testkit::port::ReservedPort::random();
     let absent = format!("redis://127.0.0.1:{}", port.port());
     let wrong = "00000000000000000000000000000000";
+
+    let open_server = RedisServer::start();
+    open_server.cli(&["RPUSH", "fencelock:list", "data"]);
+    let with_list = open_server.url();
+
     let calls: &[(&str, i32, &[&str])] = &[
         ("0..255", 33, &["run", "x", "--", "sh", "-c", "exit 33"]),
         ("128+n", 137, &["run", "x", "--", "sh", "-c", "kill -KILL $$"]),
         ("1", 1, &["show", "free"]),
         ("64", 64, &["run", "x", "--ttl", "0s", "--", "true"]),
+        ("65", 65, &["run", "list", "--cron", "--store", &with_list, "--", "true"]),
         ("69", 69, &["run", "x", "--store", &absent, "--", "true"]),
         ("70", 70, &["man", "--dir", "/dev/null/x"]),
         ("75", 75, &["run", "busy", "-n", "--", "true"]),

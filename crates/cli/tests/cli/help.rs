@@ -37,7 +37,7 @@ fn each_command_has_examples_and_the_table_of_exit_codes() {
         let help = fixture.run([command, "--help"]).stdout;
         assert!(help.contains("Examples:\n"), "{command}: {help}");
         assert!(help.contains(&format!("fencelock {command} ")), "{command}: {help}");
-        for code in ["128+n", "1 ", "64", "69", "70", "75", "77", "78", "79", "126", "127"] {
+        for code in ["128+n", "1 ", "64", "65", "69", "70", "75", "77", "78", "79", "126", "127"] {
             let line = help.lines().any(|line| line.trim_start().starts_with(code));
             assert!(line, "{command}: {code} is not in {help}");
         }
