@@ -3,6 +3,7 @@
 use std::{fmt, future::Future};
 
 use fencelock_core::{InspectRequest, LimitSet, LockName, Mode, Moment, SetLimitRequest, Token};
+use fencelock_store::StoreError;
 
 use super::{
     Mutex, Queued,
@@ -320,20 +321,17 @@ impl Semaphore {
             return Err(named(Error::new(ErrorKind::Unsupported, what)));
         }
 
-        self.measure_round_trip(names.first()).await.map_err(named)?;
+        let failed = |error: StoreError| {
+            let error = named(Error::from_non_acquire(error));
+            if error.is_unknown() { error.with_hint("it is safe to retry") } else { error }
+        };
+        self.measure_round_trip(names.first()).await.map_err(failed)?;
 
         let mut request = SetLimitRequest::new(names.first().clone(), limit);
         request.retain = context.settings.retain;
         let by = context.timeouts().acknowledged();
         let response = context.call(context.store.set_limit(&request, by)).await;
-
-        let reply = match response.result.map_err(Error::from_non_acquire) {
-            Ok(reply) => reply,
-            Err(error) if error.is_unknown() => {
-                return Err(named(error).with_hint("it is safe to retry"));
-            }
-            Err(error) => return Err(named(error)),
-        };
+        let reply = response.result.map_err(failed)?;
 
         match reply.answer {
             LimitSet::Set { before, used } => Ok(LimitChange { before, used }),
@@ -344,7 +342,7 @@ impl Semaphore {
 
     /// Reads `name` if the store waits for acknowledgements and has not replied yet, because the
     /// time that an acknowledgement gets depends on the round trip.
-    async fn measure_round_trip(&self, name: &LockName) -> Result<(), Error> {
+    async fn measure_round_trip(&self, name: &LockName) -> Result<(), StoreError> {
         let context = self.base.context();
         let timeouts = context.timeouts();
         let acknowledgement = context.store.capabilities().acknowledgement;
@@ -354,11 +352,8 @@ impl Semaphore {
 
         let request = InspectRequest::new(name.clone());
         let by = timeouts.single(Moment::NEVER);
-        match context.call(context.store.inspect(&request, by)).await.result {
-            Err(error) if error.is_transient() => Err(Error::from_non_acquire(error)),
-            // The store may allow the change although it refuses this read.
-            _ => Ok(()),
-        }
+        let response = context.call(context.store.inspect(&request, by)).await;
+        response.result.map(drop)
     }
 
     /// Returns the limit that this handle was created with.
