@@ -43,7 +43,7 @@ async fn holder_keeps_its_lock() {
     let withdrawal = first_withdrawal(primary).await;
 
     let mut network = Network::failing_at(withdrawal.clone(), Fault::Late);
-    let client = builder(&mut network, primary).build().unwrap();
+    let client = builder(&mut network, primary).connect_timeout(LONG_TIMEOUT).build().unwrap();
     let mutex = client.mutex("job").ttl(secs(600)).wait(LONG_TIMEOUT);
 
     let recovery = async {
@@ -53,7 +53,10 @@ async fn holder_keeps_its_lock() {
     let (guard, ()) = tokio::join!(mutex.lock(), recovery);
     let guard = guard.expect("the replica acknowledges a later grant");
 
+    let monitor = primary.monitor();
     assert_eq!(network.deliver_next(), Some(withdrawal));
+    let has_run = || monitor.take().iter().any(|seen| seen.name().starts_with("EVAL"));
+    until("the server runs the withdrawal", has_run).await;
 
     let observer = Client::builder(primary.url()).dialect(DIALECT).request_timeout(LONG_TIMEOUT);
     let state = observer.build().unwrap().inspect("job").await.unwrap();

@@ -1,6 +1,7 @@
 //! Tests replication and failovers of Redis.
 
 mod first_limit;
+mod late_withdrawal;
 mod ownership;
 mod planned;
 mod replication;
