@@ -38,8 +38,6 @@ async fn holder_keeps_its_lock() {
     let [primary, replica] = service.servers() else { panic!("expected two servers") };
     replica.freeze();
 
-    // The message changes once the server has cached its script.
-    first_withdrawal(primary).await;
     let withdrawal = first_withdrawal(primary).await;
 
     let mut network = Network::failing_at(withdrawal.clone(), Fault::Late);
