@@ -261,8 +261,7 @@ fn write_atomically(
     done.map_err(Failure::from)
 }
 
-/// Pages are small because writing one or two is most of a transaction's cost. An acquire and a
-/// release measured 33 us instead of 40.
+/// Pages are small because writing one or two is most of a transaction's cost.
 const PAGE_BYTES: u32 = 1024;
 
 /// Checks that the file is ours, of this layout, and in write-ahead mode.
