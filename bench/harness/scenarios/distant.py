@@ -1,7 +1,9 @@
 """Redis at the distance of another availability zone."""
 
+import socket
 import time
 from statistics import median
+from urllib.parse import urlsplit
 
 from ..measure import CYCLES, HAND_OFFS, Results, compare, warm_up
 from ..page import Section
@@ -34,7 +36,7 @@ def round_trip(testbed: Testbed) -> Section:
         if len(names) * processes == 1:
             headlines.append(headline("Redis 1 ms away", results, metric, RSLOCK.label))
     headings = ["Workload", *(library.label for library in LIBRARIES), "Fencelock ÷ rslock"]
-    measured = number(ping(testbed, distant(testbed, delay)) * 1e3)
+    measured = number(ping(distant(testbed, delay)) * 1e3)
     note = f"A `PING` through the relay took {measured} ms."
     return Section([markdown(headings, rows), note], headlines=headlines)
 
@@ -47,7 +49,7 @@ def cells(results: Results, metric: str, ratio: str) -> list[str]:
 def relay_delay(testbed: Testbed) -> float:
     """Returns the delay in each direction that gives the intended round trip."""
     # The relay's own threads take part of the round trip.
-    overhead = ping(testbed, distant(testbed, ROUND_TRIP_SECONDS / 2)) - ROUND_TRIP_SECONDS
+    overhead = ping(distant(testbed, ROUND_TRIP_SECONDS / 2)) - ROUND_TRIP_SECONDS
     return max(0, (ROUND_TRIP_SECONDS - overhead) / 2)
 
 
@@ -55,11 +57,22 @@ def distant(testbed: Testbed, delay: float) -> Store:
     return testbed.relay(testbed.redis(), delay)
 
 
-def ping(testbed: Testbed, store: Store) -> float:
-    """Returns the median round trip, in seconds."""
-    client, times = testbed.connect(store), []
-    for _ in range(200):
-        start = time.monotonic()
-        client.ping()
-        times.append(time.monotonic() - start)
+def ping(store: Store) -> float:
+    """Returns the median round trip, in seconds.
+
+    It uses a bare socket, because a client library's own time would count as distance.
+    """
+    url = urlsplit(store.url)
+    assert url.port
+
+    times = []
+    with socket.create_connection((url.hostname, url.port)) as connection:
+        for _ in range(200):
+            start = time.monotonic()
+            connection.sendall(b"PING\r\n")
+            reply = connection.recv(64)
+            times.append(time.monotonic() - start)
+
+            assert reply == b"+PONG\r\n", reply
+
     return median(times)
