@@ -14,6 +14,8 @@ use crate::{
 impl SqliteStore {
     /// Creates a store for the file at `path`. The file is opened on first use.
     ///
+    /// Locks need a file of their own. The store logs a warning if it finds another table there.
+    ///
     /// # Errors
     ///
     /// Fails if the path is not a valid file path, or if it does not exist and has a stray character,

@@ -1,4 +1,4 @@
-//! Checks the lock file's location, links and permissions.
+//! Checks the lock file's location, links, permissions and tables.
 //!
 //! Only the store may open the file: closing another descriptor would drop SQLite's POSIX locks.
 
@@ -12,12 +12,14 @@ use fencelock_core::{Moment, Wakeup};
 use fencelock_store::{
     Store, WakeupSink,
     doctor::{Check, Diagnosis},
+    transactional::Call,
 };
 use rustix::{fs::Access, io::Errno};
 
 use crate::{
+    executor::Executor,
     file::{
-        ownership,
+        foreign_tables, ownership,
         path::{self, Present},
     },
     read_only,
@@ -25,7 +27,8 @@ use crate::{
 
 const CONDITION: &str = "among this machine's processes that use this file, unless it is deleted";
 
-pub(crate) async fn diagnose(store: &dyn Store, file: &Path, by: Moment) -> Diagnosis {
+pub(crate) async fn diagnose(store: &dyn Store, executor: &Arc<Executor>, by: Moment) -> Diagnosis {
+    let file = executor.path.as_path();
     let mut checks = vec![location(file)];
 
     let is_new = matches!(path::inspect(file), Ok(Present::Nothing));
@@ -43,6 +46,7 @@ pub(crate) async fn diagnose(store: &dyn Store, file: &Path, by: Moment) -> Diag
     match opened {
         Ok(_) => {
             checks.push(Check::ok(Check::CONNECTION, "the file is a lock database"));
+            checks.push(tables(executor, by).await);
             checks.push(wakeups(store, file, by).await);
         }
         Err(error) => {
@@ -193,6 +197,19 @@ fn transfer<'a>(
     }
 
     commands.join("; ")
+}
+
+async fn tables(executor: &Arc<Executor>, by: Moment) -> Check {
+    const NAME: &str = "tables";
+
+    let search = executor.run(Call::Read, by, &(), |tx, _, ()| foreign_tables::find(tx.sql));
+    match search.await.map(|reply| reply.answer) {
+        Ok(None) => Check::ok(NAME, "the file has no other program's tables"),
+        Ok(Some(table)) => {
+            Check::warn(NAME, foreign_tables::describe(&table), foreign_tables::REMEDY)
+        }
+        Err(error) => Check::unknown(NAME, error.to_string(), "run this check again"),
+    }
 }
 
 async fn wakeups(store: &dyn Store, file: &Path, by: Moment) -> Check {

@@ -301,7 +301,7 @@ impl Store for SqliteStore {
     }
 
     fn diagnose<'a>(&'a self, _: &'a DiagnoseRequest, by: Moment) -> BoxFuture<'a, Diagnosis> {
-        Box::pin(doctor::diagnose(self, self.path(), by))
+        Box::pin(doctor::diagnose(self, &self.inner, by))
     }
 
     fn listen(

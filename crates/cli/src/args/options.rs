@@ -129,9 +129,9 @@ pub(crate) struct StoreArgs {
     /// One of redis://HOST:PORT/DB, rediss://HOST:PORT/DB (TLS),
     /// redis+sentinel://HOST,HOST/SERVICE/DB, redis+cluster://HOST,HOST, redis+unix:///SOCKET,
     /// postgres://USER@HOST:PORT/DATABASE?schema=fencelock or sqlite:/PATH. On PostgreSQL, every
-    /// client needs the same schema, which is `public` if the URL names none. Repeat the flag for a
-    /// quorum of independent Redis servers. Other local users can see a password passed here, so
-    /// prefer FENCELOCK_STORE or --store-password-file.
+    /// client needs the same schema, which is `public` if the URL names none. On SQLite, locks need
+    /// a file of their own. Repeat the flag for a quorum of independent Redis servers. Other local
+    /// users can see a password passed here, so prefer FENCELOCK_STORE or --store-password-file.
     #[arg(long, value_name = "URL")]
     pub(super) store: Vec<String>,
     /// Read the store's password from FILE

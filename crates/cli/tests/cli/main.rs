@@ -50,6 +50,7 @@ mod sentinel;
 mod settings;
 mod sharing;
 mod slips;
+mod sqlite_warnings;
 mod standby;
 #[path = "../support/mod.rs"]
 mod support;

@@ -21,7 +21,7 @@ use crate::{engine::Settings, types::Error};
 /// `redis+sentinel://host1,host2/service`, `redis+cluster://host1,host2/`,
 /// `redis+unix:///path/to/socket`, `postgres://user@host:port/database?schema=fencelock` (with the
 /// `postgres` feature), `sqlite:path` and `memory:`. On PostgreSQL, every client needs the same
-/// schema, which is `public` if the URL names none.
+/// schema, which is `public` if the URL names none. On SQLite, locks need a file of their own.
 ///
 /// The client connects on first use, or when you call [`Client::connect_now`].
 ///
@@ -280,9 +280,9 @@ impl ClientBuilder {
         match address {
             Address::Redis(url) => self.redis(url, Password::OfBuilder),
             Address::Postgres(url) => self.postgres(url),
-            Address::Sqlite(path) => {
+            Address::Sqlite(url, path) => {
                 self.refuse_server_settings("sqlite")?;
-                sqlite(path)
+                sqlite(url, path)
             }
             Address::Memory => {
                 self.refuse_server_settings("memory")?;
@@ -433,13 +433,14 @@ enum Password {
 }
 
 #[cfg(feature = "sqlite")]
-fn sqlite(path: &str) -> Result<Arc<dyn Store>, Error> {
+fn sqlite(url: &str, path: &str) -> Result<Arc<dyn Store>, Error> {
     let store = fencelock_sqlite::SqliteStore::open(path).map_err(Error::from_store)?;
+    super::sqlite_url::warn_if_misread(url, store.path());
     Ok(Arc::new(store))
 }
 
 #[cfg(not(feature = "sqlite"))]
-fn sqlite(_: &str) -> Result<Arc<dyn Store>, Error> {
+fn sqlite(_: &str, _: &str) -> Result<Arc<dyn Store>, Error> {
     Err(Error::config("SQLite support is not compiled in; enable the `sqlite` feature"))
 }
 

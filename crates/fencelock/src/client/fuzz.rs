@@ -9,7 +9,7 @@ use crate::types::{HolderView, display_safe, metadata};
 /// is used as given. This opens no store.
 pub fn store_url(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    if let Ok(Address::Sqlite(path)) = Address::parse(&text) {
+    if let Ok(Address::Sqlite(_, path)) = Address::parse(&text) {
         assert!(!path.is_empty() && text.ends_with(path));
     }
 

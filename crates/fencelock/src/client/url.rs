@@ -9,8 +9,8 @@ pub(crate) enum Address<'a> {
     Redis(&'a str),
     /// The whole url.
     Postgres(&'a str),
-    /// The path of the file.
-    Sqlite(&'a str),
+    /// The whole url, and the path of the file.
+    Sqlite(&'a str, &'a str),
     Memory,
 }
 
@@ -41,7 +41,7 @@ impl<'a> Address<'a> {
             name if name.starts_with("postgresql+") || name.starts_with("postgres+") => {
                 Ok(Self::Postgres(url))
             }
-            "sqlite" => sqlite_path(rest).map(Self::Sqlite),
+            "sqlite" => sqlite_path(rest).map(|path| Self::Sqlite(url, path)),
             "memory" if rest.is_empty() || rest == "//" => Ok(Self::Memory),
             "memory" => Err(Error::config("unexpected text after `memory:`")),
             _ if rest.starts_with("//") && scheme.bytes().all(|byte| byte.is_ascii_lowercase()) => {
@@ -61,7 +61,7 @@ fn sqlite_path(rest: &str) -> Result<&str, Error> {
     let path = match rest.strip_prefix("//") {
         Some(path) if path.starts_with('/') => path,
         Some(_) => {
-            let what = "invalid SQLite URL; use sqlite:path or sqlite:///absolute/path";
+            let what = "invalid SQLite URL; use sqlite:path or sqlite:/absolute/path";
             return Err(Error::config(what));
         }
         None => rest,
@@ -111,9 +111,11 @@ mod tests {
     #[test]
     fn schemes_are_parsed_case_insensitively() {
         assert_eq!(Address::parse("memory:").ok(), Some(Address::Memory));
-        assert_eq!(Address::parse("sqlite:a.db").ok(), Some(Address::Sqlite("a.db")));
-        assert_eq!(Address::parse("sqlite:///a/b").ok(), Some(Address::Sqlite("/a/b")));
-        assert_eq!(Address::parse("sqlite:/a/b").ok(), Some(Address::Sqlite("/a/b")));
+        for (url, path) in
+            [("sqlite:a.db", "a.db"), ("sqlite:///a/b", "/a/b"), ("sqlite:/a/b", "/a/b")]
+        {
+            assert_eq!(Address::parse(url).ok(), Some(Address::Sqlite(url, path)));
+        }
         for url in ["redis://h/", "REDIS://h", "redis+unix:///s", "unix:///s", "redis+cluster://h"]
         {
             assert_eq!(Address::parse(url).ok(), Some(Address::Redis(url)));

@@ -47,6 +47,7 @@ def connect(
 
     Args:
         url: The store, such as `redis://host/` or `sqlite:locks.db`. A list of URLs forms a quorum.
+            On SQLite, locks need a file of their own, without the application's tables.
         dialect: The format of Redis keys. `redis-py` shares locks with `redis.lock.Lock`.
         key_prefix: The prefix of Redis keys, if it is not the dialect's.
         password: The store's password, to keep it out of the URL, or a function that returns the

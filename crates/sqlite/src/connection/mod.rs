@@ -21,6 +21,7 @@ use crate::{
     boot_identity::Surroundings,
     failure::{Failure, Phase},
     file::{
+        foreign_tables,
         handle::Handle,
         log::LogInUse,
         log_guard::LogGuard,
@@ -45,6 +46,7 @@ pub(crate) struct Connection {
     log_frames: Arc<AtomicU32>,
     folder: WakeFolder,
     is_capped: bool,
+    foreign_tables: foreign_tables::Watch,
 }
 
 /// The type of a transaction.
@@ -143,6 +145,7 @@ impl Connection {
             log_frames,
             folder: WakeFolder::new(path),
             is_capped: options.pages_max.is_some(),
+            foreign_tables: foreign_tables::Watch::new(path),
         })
     }
 
@@ -253,8 +256,13 @@ impl Connection {
             outbox: RefCell::default(),
         };
 
+        let mut foreign_table = None;
         let result = match step(&transaction) {
-            Ok(answer) => Self::commit(&sql).map(|()| answer),
+            Ok(answer) => {
+                // A request must not fail for the sake of a warning.
+                foreign_table = self.foreign_tables.poll(&sql).unwrap_or(None);
+                Self::commit(&sql).map(|()| answer)
+            }
             Err(error) => Err(Failure::from(error)),
         };
 
@@ -264,6 +272,11 @@ impl Connection {
             // Keep the original phase, so that a failed rollback does not hide an uncertain commit.
             let phase = failure.phase();
             Self::run(&sql, "ROLLBACK").map_err(|error| Failure::Sql { error, phase })?;
+        }
+
+        // The transaction has ended, so a slow logger cannot block other processes.
+        if let Some(table) = foreign_table {
+            self.foreign_tables.warn(&table);
         }
 
         let answer = result?;

@@ -1,5 +1,6 @@
 //! The database and its log on disk: paths, permissions, links and the schema.
 
+pub(crate) mod foreign_tables;
 pub(crate) mod handle;
 pub(crate) mod hard_links;
 pub(crate) mod log;

@@ -103,7 +103,19 @@ const LAYERS: &[(&str, &[&str])] = &[
             "builder",
         ],
     ),
-    ("sqlite/file", &["path", "ownership", "hard_links", "log", "handle", "schema", "log_guard"]),
+    (
+        "sqlite/file",
+        &[
+            "path",
+            "ownership",
+            "hard_links",
+            "log",
+            "handle",
+            "schema",
+            "foreign_tables",
+            "log_guard",
+        ],
+    ),
     ("sqlite/wakeups", &["wake_folder", "backlog", "outbox", "subscriber"]),
     (
         "sqlite/tables",

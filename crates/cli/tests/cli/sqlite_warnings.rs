@@ -1,0 +1,120 @@
+//! A lock file that has an application's tables, and SQLite URLs in other libraries' spelling.
+
+use serde_json::Value;
+
+use crate::support::Fixture;
+
+const RUN: [&str; 4] = ["run", "job", "--", "true"];
+
+/// Creates a fixture whose lock file, `app.db`, also has a table with one order.
+fn with_orders() -> Fixture {
+    let fixture = Fixture::at("sqlite:app.db");
+    assert_eq!(fixture.run(RUN).code, 0);
+
+    let orders = "CREATE TABLE orders (body); INSERT INTO orders VALUES ('kept')";
+    open(&fixture).execute_batch(orders).unwrap();
+    fixture
+}
+
+fn open(fixture: &Fixture) -> rusqlite::Connection {
+    rusqlite::Connection::open(fixture.path("app.db")).unwrap()
+}
+
+fn tables_check(fixture: &Fixture) -> Value {
+    let ended = fixture.run(["doctor", "--json"]);
+    assert_eq!(ended.code, 0, "{ended:?}");
+    assert_eq!(ended.stderr, "");
+
+    let check = ended.objects().into_iter().find(|check| check["check"] == "tables");
+    check.expect("a check of the tables")
+}
+
+/// Returns a URL that is relative in SQLAlchemy, and here selects `locks.db` in the fixture.
+fn dotted_url(fixture: &Fixture) -> String {
+    format!("sqlite:///.{}", fixture.path("locks.db").display())
+}
+
+#[test]
+fn foreign_table_is_mentioned_only_with_verbose() {
+    let fixture = with_orders();
+
+    let normal = fixture.run(RUN);
+    let verbose = fixture.run(["run", "job", "-v", "--", "true"]);
+
+    assert_eq!(normal.code, 0);
+    assert_eq!(normal.stderr, "");
+    assert_eq!(verbose.code, 0);
+    assert_eq!(verbose.stderr.matches("\"orders\"").count(), 1, "{verbose:?}");
+}
+
+#[test]
+fn doctor_reports_a_foreign_table_but_not_statistics() {
+    let fixture = with_orders();
+
+    let shared = tables_check(&fixture);
+    open(&fixture).execute_batch("DROP TABLE orders; ANALYZE").unwrap();
+    let alone = tables_check(&fixture);
+
+    assert_eq!(shared["status"], "warn");
+    assert!(shared["detail"].as_str().unwrap().contains("\"orders\""), "{shared}");
+    assert_eq!(alone["status"], "ok");
+}
+
+#[test]
+fn runbook_returns_the_file_to_the_application() {
+    let runbook = include_str!("../../../../docs/operating/runbook.md");
+    let (_, section) = runbook.split_once("## The lock file has other tables").unwrap();
+    let (_, block) = section.split_once("```sql").unwrap();
+    let (statements, _) = block.split_once("```").unwrap();
+    let fixture = with_orders();
+
+    open(&fixture).execute_batch(statements).unwrap();
+
+    fixture.run(RUN).assert_one_line(&["belongs to another program"]);
+    let database = open(&fixture);
+    let text = |query| database.query_row(query, [], |row| row.get::<_, String>(0)).unwrap();
+    assert_eq!(text("SELECT group_concat(name) FROM sqlite_schema"), "orders");
+    assert_eq!(text("SELECT body FROM orders"), "kept");
+    assert_eq!(text("SELECT CAST(user_version AS TEXT) FROM pragma_user_version"), "0");
+}
+
+#[test]
+fn offered_url_selects_the_same_locks_without_a_warning() {
+    let fixture = Fixture::new();
+    let plain = format!("sqlite:{}", fixture.path("locks.db").display());
+
+    let dotted = fixture.run(["acquire", "job", "--store", &dotted_url(&fixture)]);
+    let offered = fixture.run(["acquire", "job", "-n", "--store", &plain]);
+
+    assert_eq!(dotted.code, 0);
+    dotted.assert_one_line(&["warning: ", &format!("{plain:?}")]);
+    assert_eq!(offered.code, 75);
+    assert!(!offered.stderr.contains("warning"), "{offered:?}");
+}
+
+#[test]
+fn options_in_a_configuration_file_stay_in_the_name_with_a_warning() {
+    let fixture = Fixture::new();
+    fixture.write("fencelock.toml", "store = \"sqlite:locks.db?mode=rwc\"\n");
+    let file = fixture.path("locks.db?mode=rwc");
+
+    let ended = fixture.run(RUN);
+
+    assert_eq!(ended.code, 0);
+    ended.assert_one_line(&["warning: ", &format!("{file:?}"), "stop all clients"]);
+    assert!(file.exists());
+}
+
+#[test]
+fn url_warning_stays_out_of_json_and_obeys_quiet() {
+    let fixture = Fixture::new();
+    let url = dotted_url(&fixture);
+
+    let json = fixture.run(["acquire", "one", "--json", "--store", &url]);
+    let quiet = fixture.run(["acquire", "two", "--quiet", "--store", &url]);
+
+    assert_eq!(json.objects().len(), 1);
+    json.assert_one_line(&["three slashes"]);
+    assert_eq!(quiet.code, 0);
+    assert_eq!(quiet.stderr, "");
+}

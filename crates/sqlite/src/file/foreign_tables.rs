@@ -1,0 +1,85 @@
+//! Finds an application's tables in the lock file, and warns about them.
+//!
+//! POSIX locks belong to the process, so two copies of SQLite in one process do not exclude each
+//! other and can lose commits. The file is still accepted, because programs with one copy work.
+
+use std::{
+    cell::Cell,
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    sync::Mutex,
+};
+
+use fencelock_store::{fork::PerProcess, rt::IgnorePoison};
+use rusqlite::{Connection, OptionalExtension as _};
+
+/// What a user should do about a foreign table.
+pub(crate) const REMEDY: &str =
+    "stop all clients, and give the locks a file of their own, as the runbook describes";
+
+/// Returns the name of a table that belongs neither to the store nor to SQLite, if there is one.
+pub(crate) fn find(sql: &Connection) -> rusqlite::Result<Option<String>> {
+    // SQLite reserves the prefix for tables such as those of `ANALYZE`.
+    const FIRST: &str = "SELECT name FROM sqlite_schema WHERE type = 'table' \
+        AND name NOT IN ('lock', 'place', 'share') AND name NOT GLOB 'sqlite_*'";
+
+    let name = sql.query_row(FIRST, [], |row| {
+        let bytes = row.get_ref(0)?.as_bytes()?;
+        Ok(String::from_utf8_lossy(bytes).into_owned())
+    });
+    name.optional()
+}
+
+/// Explains the danger of having `table` in the lock file.
+pub(crate) fn describe(table: &str) -> String {
+    format!(
+        "the lock file also has the table {table:?}; a process that takes locks and opens the file \
+         with another copy of SQLite, such as Python's sqlite3, can lose commits or corrupt it, \
+         and migrations that count in user_version can be skipped"
+    )
+}
+
+/// Searches for a foreign table in a connection's first transaction, and after each schema change.
+///
+/// A search on opening alone would miss the usual case, in which a lock guards the first migration.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    path: PathBuf,
+    /// The `schema_version` at the last search.
+    searched: Cell<Option<i64>>,
+}
+
+impl Watch {
+    pub(crate) fn new(path: &Path) -> Self {
+        Self { path: path.to_owned(), searched: Cell::new(None) }
+    }
+
+    /// Returns a foreign table, unless the schema is as it was at the last search. Call this in a
+    /// transaction, which has already read the page with the version.
+    pub(crate) fn poll(&self, sql: &Connection) -> rusqlite::Result<Option<String>> {
+        let mut pragma = sql.prepare_cached("PRAGMA schema_version")?;
+        let version = pragma.query_row([], |row| row.get(0))?;
+        if self.searched.get() == Some(version) {
+            return Ok(None);
+        }
+
+        let table = find(sql)?;
+        self.searched.set(Some(version));
+        Ok(table)
+    }
+
+    /// Logs a warning, once for each file in each process.
+    pub(crate) fn warn(&self, table: &str) {
+        static REPORTED: PerProcess<Mutex<BTreeSet<PathBuf>>> = PerProcess::new();
+
+        let is_new = REPORTED.get().lock().ignore_poison().insert(self.path.clone());
+        if is_new {
+            tracing::warn!(
+                target: "fencelock_sqlite::foreign_tables",
+                "sqlite:{}: {}; {REMEDY}",
+                self.path.display(),
+                describe(table)
+            );
+        }
+    }
+}
