@@ -14,7 +14,7 @@
 //! Releases 0.1.3 to 0.1.8 did the same, and also ran `resize` and the commands that take
 //! `--holder`.
 //!
-//! Releases 0.1.9 and 0.1.10 did the same with only their command line and Python package, so they
+//! Releases 0.1.9 to 0.1.11 did the same with only their command line and Python package, so they
 //! left no latch or re-entrant lock, and their tickets have no JSON form. `acquire` took the lease
 //! with a chosen token, which is therefore the last line of `acquire.jsonl` instead of a ticket.
 
@@ -52,6 +52,7 @@ const V0_1_7: Release = Release("0.1.7");
 const V0_1_8: Release = Release("0.1.8");
 const V0_1_9: Release = Release("0.1.9");
 const V0_1_10: Release = Release("0.1.10");
+const V0_1_11: Release = Release("0.1.11");
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
@@ -283,6 +284,12 @@ async fn redis_records_of_0_1_10_are_fully_read() {
 }
 
 #[tokio::test]
+async fn redis_records_of_0_1_11_are_fully_read() {
+    let server = V0_1_11.redis();
+    check(V0_1_11, "redis", &server.url(), &["ticket"]).await;
+}
+
+#[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_2_is_fully_read_needs_extended_needs_postgres() {
     check_table(V0_1_2, &["ticket", "ticket-chosen"]).await;
@@ -334,6 +341,12 @@ async fn table_of_0_1_9_is_fully_read_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_10_is_fully_read_needs_postgres() {
     check_table(V0_1_10, &["ticket"]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn table_of_0_1_11_is_fully_read_needs_postgres() {
+    check_table(V0_1_11, &["ticket"]).await;
 }
 
 async fn check_table(release: Release, tickets: &[&str]) {
@@ -417,9 +430,17 @@ async fn sqlite_file_of_0_1_10_is_fully_read() {
 }
 
 #[tokio::test]
+async fn sqlite_file_of_0_1_11_is_fully_read() {
+    let folder = tempfile::tempdir().unwrap();
+    check(V0_1_11, "sqlite", &V0_1_11.sqlite(folder.path()), &["ticket"]).await;
+}
+
+#[tokio::test]
 async fn version_2_tickets_are_adopted() {
-    for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8, V0_1_9, V0_1_10]
-    {
+    let releases =
+        [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8, V0_1_9, V0_1_10, V0_1_11];
+
+    for release in releases {
         let server = release.redis();
         for dialect in ["redislock", "redislock-fenced"] {
             let ticket = release.ticket(&format!("redis/ticket-{dialect}"));
@@ -483,9 +504,17 @@ fn json_keeps_the_fields_of_0_1_10() {
 }
 
 #[test]
+fn json_keeps_the_fields_of_0_1_11() {
+    check_json(V0_1_11);
+}
+
+#[test]
 fn run_report_keeps_its_released_fields() {
     let server = RedisServer::start();
-    for release in [V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8, V0_1_9, V0_1_10] {
+    let releases =
+        [V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8, V0_1_9, V0_1_10, V0_1_11];
+
+    for release in releases {
         let fixture = release.fixture(&server.url());
         assert_eq!(fixture.run(["run", "job", "--report", "report", "--", "true"]).code, 0);
         let varying = ["wait_ms", "hold_ms", "fencing_token", "host", "started_at", "finished_at"];
@@ -532,6 +561,11 @@ fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_9() {
 #[test]
 fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_10() {
     check_json_of_resize_and_of_one_holder(V0_1_10);
+}
+
+#[test]
+fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_11() {
+    check_json_of_resize_and_of_one_holder(V0_1_11);
 }
 
 fn check_json_of_resize_and_of_one_holder(release: Release) {
