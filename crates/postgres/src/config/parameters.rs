@@ -104,6 +104,7 @@ pub(super) fn tunes_another_client(name: &str) -> bool {
         "charset"
             | "connection_limit"
             | "encoding"
+            | "keepalives_retries"
             | "max_connection_lifetime"
             | "max_idle_connection_lifetime"
             | "pgbouncer"
@@ -114,6 +115,7 @@ pub(super) fn tunes_another_client(name: &str) -> bool {
             | "prepared_statement_cache_size"
             | "serverVersion"
             | "socket_timeout"
+            | "statement-cache-capacity"
             | "statement_cache_size"
             | "supa"
             | "workaround"
@@ -130,7 +132,7 @@ pub(super) fn replacement(name: &str) -> Option<&'static str> {
         "sslaccept" | "sslfactory" | "sslhostnameverifier" | "sslverify" => {
             "sslmode=verify-full and sslrootcert, which verify the server"
         }
-        "sslca" | "ssl_ca" => "sslrootcert and sslmode=verify-full",
+        "sslca" | "ssl-ca" | "ssl_ca" => "sslrootcert and sslmode=verify-full",
         "sslidentity" => "sslcert and sslkey",
         "socket" | "unix_sock" | "unix_socket" => "host=DIRECTORY, the directory of the socket",
         "targetservertype" => "target_session_attrs",

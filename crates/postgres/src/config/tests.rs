@@ -125,11 +125,32 @@ fn an_applications_url_works_as_it_is() {
         "postgres://me@h/db?pgbouncer=true&connection_limit=1&pool_timeout=0",
         "postgres://me@h/db?supa=base-pooler.x&workaround=supabase-pooler.vercel&socket_timeout=5",
         "postgres://me@h/db?encoding=unicode&serverVersion=16&charset=utf8",
+        // sqlx's `to_url_lossy` writes both parameters in every URL.
+        "postgres://me:p%40ssw0rd@h:5432/db?sslmode=prefer&statement-cache-capacity=100",
+        // tokio-postgres.
+        "postgres://me@h/db?keepalives_retries=3&load_balance_hosts=random",
     ] {
         assert_eq!(valid(url, &[]).to_string(), "postgres://h:5432/db");
     }
     let asyncpg = valid("postgresql+asyncpg://me@h/db?ssl=verify-full", &[]);
     assert_eq!(asyncpg.tls.mode(), Mode::VerifyFull);
+}
+
+#[test]
+fn sqlx_parameters_that_verify_the_server_or_select_a_schema_are_refused() {
+    for (parameter, advice) in [
+        ("ssl-mode=verify-full", "did you mean sslmode"),
+        ("ssl-root-cert=ca.pem", "did you mean sslrootcert"),
+        ("ssl-ca=ca.pem", "replace it with sslrootcert"),
+        ("ssl-cert=client.pem", "did you mean sslcert"),
+        ("ssl-key=client.key", "did you mean sslkey"),
+        ("options[search_path]=app", "unknown parameter"),
+        ("statement-cache-capacity=100?sslmode=require", "second ?"),
+    ] {
+        let error = parse(&format!("postgres://h/db?{parameter}"), &[]).expect_err(parameter);
+
+        assert!(error.to_string().contains(advice), "{parameter}: {error}");
+    }
 }
 
 #[test]
