@@ -173,7 +173,8 @@ fn primary(error: &rusqlite::Error) -> i32 {
 }
 
 fn extended(error: &rusqlite::Error) -> i32 {
-    error.sqlite_error().map_or(ffi::SQLITE_ERROR, |error| error.extended_code)
+    // The type of the field behind this method differs between the supported versions of rusqlite.
+    error.sqlite_extended_error_code().unwrap_or(ffi::SQLITE_ERROR)
 }
 
 fn describe(error: &rusqlite::Error) -> (StoreErrorKind, &'static str) {
