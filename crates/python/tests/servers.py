@@ -132,12 +132,12 @@ def postgres_programs() -> Path | None:
 
 
 @contextmanager
-def postgres_server(replica_of: str | None = None) -> Iterator[str]:
+def postgres_server(replica_of: str | None = None, programs: Path | None = None) -> Iterator[str]:
     """Yields the URL of a new primary, or of a streaming replica of the given URL.
 
     PostgreSQL refuses to run as root, so root starts it as `nobody`.
     """
-    programs = postgres_programs()
+    programs = programs or postgres_programs()
     assert programs, "PostgreSQL is not installed"
     # The socket needs a short path that the account can reach.
     with tempfile.TemporaryDirectory(prefix="fencelock-pg-", dir="/tmp") as folder:
@@ -151,7 +151,8 @@ def postgres_server(replica_of: str | None = None) -> Iterator[str]:
             backup = [f"{programs}/pg_basebackup", "--checkpoint=fast", "--no-sync"]
             run([*backup, "--write-recovery-conf", "-d", replica_of, "-D", "data"], **options)
         else:
-            initdb = [f"{programs}/initdb", "--auth=trust", "--no-sync", "--username=locks"]
+            # PostgreSQL 9.6 has another long name for `-N`, which is `--no-sync`.
+            initdb = [f"{programs}/initdb", "--auth=trust", "-N", "--username=locks"]
             run([*initdb, "--encoding=UTF8", "--locale=C", "-D", "data"], **options)
 
         postgres = [f"{programs}/postgres", "-D", "data", "-k", folder, "-c", "listen_addresses="]
