@@ -10,6 +10,7 @@ Start with `connect`::
 
 import atexit
 import contextvars
+import importlib
 import opcode
 import sys
 
@@ -52,9 +53,9 @@ __all__ = [
     "connect",
 ]
 
-# Tracebacks and pickles use the public names.
+# Tracebacks and pickles use the public names. Unlike `globals()`, `getattr` resolves a lazy import.
 for _name in set(__all__) - {"__version__"}:
-    globals()[_name].__module__ = __name__
+    getattr(sys.modules[__name__], _name).__module__ = __name__
 
 _native.install(
     enclosing=contextvars.ContextVar("fencelock.enclosing"),
@@ -70,6 +71,8 @@ _native.initialise_statics(
     _arguments.Settings((), None, None, None, None, None, None, None),
     _arguments.Options(0, None, None, None, {}),
 )
-# This follows the import of `logging`, so that it runs before that module locks itself for a fork.
+# The newest hook runs first, so these run before `logging` locks itself for a fork or shuts down.
+# An `import` statement could be lazy, and would then let that module register its hooks later.
+importlib.import_module("logging")
 _log.pause_for_forks()
 atexit.register(_log.prepare_exit)
