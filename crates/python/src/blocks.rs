@@ -64,7 +64,7 @@ impl Block {
         !self.site.has_scope() && !self.site.is_wrapped()
     }
 
-    fn is_owned_by(&self, owner: Owner) -> bool {
+    fn is_owned_by(&self, owner: &Owner) -> bool {
         self.lease().block_owner() == Some(owner)
     }
 
@@ -81,7 +81,12 @@ impl Blocks {
     }
 
     /// Ends the block of the caller at `exit`.
-    pub(crate) fn pop(&self, py: Python<'_>, exit: &Site, task: Option<usize>) -> PyResult<Ending> {
+    pub(crate) fn pop(
+        &self,
+        py: Python<'_>,
+        exit: &Site,
+        task: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Ending> {
         let own = locked(&self.0).take_own(exit);
         let ending = match own {
             Some(block) => Ending(Some(block.guard), true, None),
@@ -100,9 +105,13 @@ impl Blocks {
         Ok(ending)
     }
 
-    fn end_unrecognised(&self, py: Python<'_>, task: Option<usize>) -> PyResult<Ending> {
+    fn end_unrecognised(
+        &self,
+        py: Python<'_>,
+        task: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Ending> {
         let owner = Owner::of_block(py, task)?;
-        let ending = locked(&self.0).count_unrecognised(py, owner);
+        let ending = locked(&self.0).count_unrecognised(py, &owner);
         ending.ok_or_else(|| PyRuntimeError::new_err("the lock has no open `with` block"))
     }
 
@@ -176,7 +185,7 @@ impl State {
     }
 
     /// Marks as loose the blocks that an unrecognised exit by `owner` may be ending early.
-    fn loosen(&mut self, owner: Owner) {
+    fn loosen(&mut self, owner: &Owner) {
         // A caller that entered no block by hand may be ending its scope's block early, in order to
         // enter it again. If no block is loose, it is certainly ending some scope's.
         let is_early = !self.has_counted();
@@ -190,7 +199,7 @@ impl State {
         }
     }
 
-    fn count_unrecognised(&mut self, py: Python<'_>, owner: Owner) -> Option<Ending> {
+    fn count_unrecognised(&mut self, py: Python<'_>, owner: &Owner) -> Option<Ending> {
         if self.open.is_empty() {
             return None;
         }
@@ -229,7 +238,7 @@ impl State {
     }
 
     /// Returns the newest counted block of `owner`, preferring an anonymous one.
-    fn likeliest_block_of(&self, owner: Owner) -> Option<&Block> {
+    fn likeliest_block_of(&self, owner: &Owner) -> Option<&Block> {
         let anonymous =
             self.counted().rfind(|block| block.is_owned_by(owner) && block.is_anonymous());
         anonymous.or_else(|| self.counted().rfind(|block| block.is_owned_by(owner)))

@@ -109,7 +109,8 @@ pub(crate) struct Lease {
     pub(crate) key: Key,
     /// The grant's number, which is a fencing token if the lock is exclusive.
     pub(crate) number: Option<u64>,
-    /// Set when a `with` block takes the lease.
+    /// Set when a `with` block takes the lease. It has Python objects, so Rust threads must not
+    /// keep a lease alive.
     pub(crate) owner: OnceLock<Owner>,
     /// Set if that block has probably ended, although the lease must be kept.
     has_block_ended: AtomicBool,
@@ -171,9 +172,9 @@ impl Lease {
     }
 
     /// Returns the code that is running a block under this lease, if any is.
-    pub(crate) fn block_owner(&self) -> Option<Owner> {
+    pub(crate) fn block_owner(&self) -> Option<&Owner> {
         let is_running = self.is_active() && !self.has_block_ended.load(Ordering::Relaxed);
-        if is_running { self.owner.get().copied() } else { None }
+        if is_running { self.owner.get() } else { None }
     }
 
     pub(crate) fn end_block(&self) {

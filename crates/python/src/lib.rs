@@ -21,6 +21,7 @@ mod error;
 mod exit;
 mod gevent;
 mod guard;
+mod identity;
 mod inspection;
 mod lease;
 mod lock;

@@ -125,7 +125,7 @@ impl Lock {
     fn start_acquire(
         this: &Bound<'_, Self>,
         once: bool,
-        task: Option<usize>,
+        task: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Operation> {
         let py = this.py();
         let Self { client, key, options, .. } = this.get();
@@ -174,7 +174,7 @@ impl Lock {
 
     /// Ends the caller's block.
     #[pyo3(name = "_pop")]
-    fn pop(&self, py: Python<'_>, task: usize) -> PyResult<Ending> {
+    fn pop(&self, py: Python<'_>, task: &Bound<'_, PyAny>) -> PyResult<Ending> {
         let site = Site::of_exit(py, 1)?;
         self.blocks.pop(py, &site, Some(task))
     }

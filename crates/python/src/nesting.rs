@@ -16,6 +16,7 @@ use pyo3::prelude::*;
 use crate::{
     caller::ThreadId,
     error, exit, gevent,
+    identity::Identity,
     lease::{self, Lease},
     package::{Package, call_if_imported},
     statics::intern,
@@ -67,44 +68,47 @@ impl fmt::Display for Key {
 }
 
 /// The code that runs a block.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq)]
 pub(crate) struct Owner {
     thread: ThreadId,
-    greenlet: usize,
-    /// The `id` of the asyncio task, or `None` if there is none or a wait blocks the whole thread.
-    task: Option<usize>,
+    greenlet: Option<Identity>,
+    /// The asyncio task, or `None` if there is none or a wait blocks the whole thread.
+    task: Option<Identity>,
 }
 
 impl Owner {
-    fn current(py: Python<'_>, task: Option<usize>) -> PyResult<Self> {
+    fn current(py: Python<'_>, task: Option<&Bound<'_, PyAny>>) -> PyResult<Self> {
         let thread = ThreadId::current();
         let greenlet = gevent::greenlet(py)?;
+        let task = task.map(Identity::of);
         Ok(Self { thread, greenlet, task })
     }
 
     /// Returns the owner of a block. A synchronous block in a coroutine belongs to its task.
-    pub(crate) fn of_block(py: Python<'_>, mut task: Option<usize>) -> PyResult<Self> {
-        if task.is_none() {
-            task = running_task(py)?;
+    pub(crate) fn of_block(py: Python<'_>, task: Option<&Bound<'_, PyAny>>) -> PyResult<Self> {
+        if task.is_some() {
+            return Self::current(py, task);
         }
-        Self::current(py, task)
+
+        let running = running_task(py)?;
+        Self::current(py, running.as_ref())
     }
 
     /// Returns `true` if this owner's block cannot end while `waiter` waits.
-    fn is_blocked_by(self, waiter: Self) -> bool {
+    fn is_blocked_by(&self, waiter: &Self) -> bool {
         if self.thread != waiter.thread || self.greenlet != waiter.greenlet {
             return false;
         }
 
-        match (self.task, waiter.task) {
+        match (&self.task, &waiter.task) {
             (Some(own_task), Some(waiting_task)) => own_task == waiting_task,
             _ => true,
         }
     }
 }
 
-/// Returns the `id` of the asyncio task that this thread is running, if any.
-fn running_task(py: Python<'_>) -> PyResult<Option<usize>> {
+/// Returns the asyncio task that this thread is running, if any.
+fn running_task(py: Python<'_>) -> PyResult<Option<Bound<'_, PyAny>>> {
     let asyncio = intern!(py, "asyncio");
     let has_loop = call_if_imported(asyncio, intern!(py, "_get_running_loop"))?.is_some();
     if !has_loop {
@@ -112,7 +116,7 @@ fn running_task(py: Python<'_>) -> PyResult<Option<usize>> {
     }
 
     let current = exit::guarded(py, || call_if_imported(asyncio, intern!(py, "current_task")))?;
-    Ok(current.flatten().map(|task| task.as_ptr().addr()))
+    Ok(current.flatten())
 }
 
 /// The value of the context variable. Leaving a block does not update it, because that can happen
@@ -136,12 +140,13 @@ thread_local! {
 
 /// Records that `owner` runs a block under `lease`.
 pub(crate) fn enter(py: Python<'_>, lease: &Arc<Lease>, owner: Owner) -> PyResult<()> {
+    let is_of_task = owner.task.is_some();
     if lease.owner.set(owner).is_err() {
         let message = format!("{}: its guard was already used in a `with` block", lease.key);
         return Err(error::new(py, "AlreadyHeld", &message));
     }
 
-    if owner.task.is_some() {
+    if is_of_task {
         // An exit hook can run an event loop after its thread's variables have gone. Its blocks
         // then work as usual, except that `check_tasks` does not see them.
         let _gone = OF_TASKS.try_with(|leases| lease::remember(&mut leases.borrow_mut(), lease));
@@ -161,7 +166,7 @@ pub(crate) fn check(
     py: Python<'_>,
     key: &Key,
     is_waiting: bool,
-    task: Option<usize>,
+    task: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<()> {
     for lease in &enclosing(py)? {
         if !lease.key.blocks(key, is_waiting) {
@@ -169,7 +174,7 @@ pub(crate) fn check(
         }
 
         let waiter = Owner::current(py, task)?;
-        if lease.block_owner().is_some_and(|owner| owner.is_blocked_by(waiter)) {
+        if lease.block_owner().is_some_and(|owner| owner.is_blocked_by(&waiter)) {
             let message = format!(
                 "{key}: already held by an enclosing `with` block; reuse its guard instead of \
                  locking again, or if that block is in an async generator that was left early, \
@@ -207,7 +212,7 @@ pub(crate) fn check_tasks(py: Python<'_>, key: &Key) -> PyResult<()> {
         }
 
         let waiter = Owner::current(py, None)?;
-        if owner.is_blocked_by(waiter) {
+        if owner.is_blocked_by(&waiter) {
             let message = format!(
                 "{key}: already held by a task of this thread's event loop, which a synchronous \
                  wait would stop for ever; use `async with`, or wait on another thread"
