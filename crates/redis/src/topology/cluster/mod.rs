@@ -5,7 +5,8 @@
 //! - `MOVED`: update the slot map and resend to the new primary.
 //! - `ASK`: resend once to the target, preceded by `ASKING` in the same write.
 //! - `TRYAGAIN`, `LOADING`: pause and retry.
-//! - `CLUSTERDOWN`, no connection or a server outside the cluster: refresh the map, pause and retry.
+//! - `CLUSTERDOWN`, no connection, `LOADING` in the handshake or a server outside the cluster: refresh
+//!   the map, pause and retry.
 //!
 //! The `redis` crate's cluster client is not used because its retries do not follow the `Store`
 //! contract. A rejected request is safe to resend, but one that may have executed is resent only if
@@ -228,8 +229,11 @@ impl Cluster {
                     let target = Box::pin(query).await;
                     attempt.asking = target.map_err(|error| attempt.overdue(error, self.at()))?;
                 }
-                Redirect::Pause => {}
-                Redirect::Lost => self.shared.refresh(None, Some(&node.address), clock, by).await,
+                Redirect::Pause if !node.connections.has_failed_to_connect() => {}
+                // A loading node can fail its membership check, and so never replies with `MOVED`.
+                Redirect::Pause | Redirect::Lost => {
+                    self.shared.refresh(None, Some(&node.address), clock, by).await;
+                }
             }
 
             let pause = if must_pause { attempt.pause(rt::chance()) } else { Duration::ZERO };

@@ -1,6 +1,7 @@
 //! Tests a cluster of three primaries.
 
 mod failover;
+mod loading;
 mod membership;
 mod migration;
 mod routing;
