@@ -37,6 +37,8 @@ mod store;
 mod sys;
 #[doc(hidden)]
 pub mod transactional;
+#[doc(hidden)]
+pub mod url_duration;
 mod wakeup;
 
 pub use fencelock_core as core;

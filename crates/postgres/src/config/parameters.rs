@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ffi::OsString, str::FromStr, time::Duration};
 
-use fencelock_store::StoreError;
+use fencelock_store::{StoreError, url_duration};
 
 use super::invalid;
 
@@ -224,17 +224,11 @@ impl Parameters {
         }
     }
 
-    /// Parses `250ms` or `2.5s`, as in a Redis URL. A bare number counts seconds.
     pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, StoreError> {
         let Some(text) = self.raw(name) else { return Ok(None) };
-        let seconds = match text.strip_suffix("ms") {
-            Some(number) => number.parse().map(|millis: f64| millis / 1e3),
-            None => text.strip_suffix('s').unwrap_or(text).parse(),
-        };
-
-        match seconds {
-            Ok(seconds @ 0.001..=3600.0) => Ok(Some(Duration::from_secs_f64(seconds))),
-            _ => Err(self.error(name, "must be from 1ms to 3600s, in the unit ms or s")),
+        match url_duration::parse(text, url_duration::TIME_LIMITS) {
+            Some(duration) => Ok(Some(duration)),
+            None => Err(self.error(name, "must be from 1ms to 3600s, in the unit ms or s")),
         }
     }
 

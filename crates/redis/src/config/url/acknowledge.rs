@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use fencelock_store::StoreError;
+use fencelock_store::{StoreError, url_duration};
 
 use super::{Query, config};
 
@@ -63,6 +63,8 @@ impl AckSettings {
 /// The settings that every URL may have.
 pub(super) const SETTINGS: [&str; 3] = ["replicas", "fsync", "acknowledge_within"];
 
+const LONGEST_IN_URL: Duration = Duration::from_secs(u32::MAX as u64);
+
 pub(super) fn read(query: &Query) -> Result<AckSettings, StoreError> {
     let replicas = match query.get("replicas") {
         Some(text) => replicas(text)?,
@@ -90,15 +92,11 @@ fn replicas(text: &str) -> Result<u8, StoreError> {
     text.parse().map_err(|_| config("replicas in the Redis URL must be a number from 0 to 255"))
 }
 
-/// Parses a duration such as `250ms` or `2s`.
+/// Parses a duration that has a unit, because `WAIT` itself counts milliseconds and not seconds.
 fn duration(text: &str) -> Result<Duration, StoreError> {
-    let read = |number: &str| number.parse::<u32>().ok().map(u64::from);
-    let duration = match text.strip_suffix("ms") {
-        Some(number) => read(number).map(Duration::from_millis),
-        None => text.strip_suffix('s').and_then(read).map(Duration::from_secs),
-    };
-    match duration {
-        Some(duration) if duration >= AckSettings::MIN_TIMEOUT => Ok(duration),
+    let has_unit = text.ends_with('s');
+    match url_duration::parse(text, AckSettings::MIN_TIMEOUT..=LONGEST_IN_URL) {
+        Some(duration) if has_unit => Ok(duration),
         _ => Err(config(
             "acknowledge_within in the Redis URL must be a duration such as 100ms or 2s",
         )),
@@ -130,6 +128,25 @@ mod tests {
     }
 
     #[test]
+    fn limit_has_a_unit_and_may_have_a_fraction() {
+        let most = u64::from(u32::MAX);
+        for (text, within) in [
+            ("1.5s", Duration::from_millis(1_500)),
+            ("2.5ms", Duration::from_micros(2_500)),
+            ("1ms", Duration::from_millis(1)),
+            ("+007s", Duration::from_secs(7)),
+            ("4294967295ms", Duration::from_millis(most)),
+            ("4294967295s", Duration::from_secs(most)),
+        ] {
+            let url = format!("redis://h?replicas=1&acknowledge_within={text}");
+
+            let url: RedisUrl = url.parse().expect(text);
+
+            assert_eq!(url.acknowledge.within, Some(within), "{text}");
+        }
+    }
+
+    #[test]
     fn invalid_setting_is_named() {
         for (query, description) in [
             ("replicas=x", "replicas"),
@@ -137,6 +154,9 @@ mod tests {
             ("fsync=always", "fsync"),
             ("replicas=1&acknowledge_within=1", "acknowledge_within"),
             ("replicas=1&acknowledge_within=0ms", "acknowledge_within"),
+            ("replicas=1&acknowledge_within=1.5", "acknowledge_within"),
+            ("replicas=1&acknowledge_within=0.5ms", "acknowledge_within"),
+            ("replicas=1&acknowledge_within=4294967296s", "acknowledge_within"),
             ("acknowledge_within=1s", "replicas=N"),
             ("replica=1", "'replicas'"),
         ] {

@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use fencelock_store::StoreError;
+use fencelock_store::{StoreError, url_duration};
 
 use super::{Query, config};
 
@@ -76,17 +76,10 @@ pub(super) fn read(query: &Query) -> Result<Network, StoreError> {
     })
 }
 
-/// Parses `250ms` or `2.5s`. A bare number counts seconds, as in redis-py and go-redis.
 fn duration(key: &str, text: &str) -> Result<Duration, StoreError> {
-    let seconds = match text.strip_suffix("ms") {
-        Some(number) => number.parse().map(|millis: f64| millis / 1e3),
-        None => text.strip_suffix('s').unwrap_or(text).parse(),
-    };
-
-    match seconds {
-        Ok(seconds) if (0.001..=3600.0).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
-        _ => Err(config(format!(
+    url_duration::parse(text, url_duration::TIME_LIMITS).ok_or_else(|| {
+        config(format!(
             "{key} in the Redis URL must be a duration from 1ms to 3600s, or be omitted"
-        ))),
-    }
+        ))
+    })
 }
