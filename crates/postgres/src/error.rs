@@ -214,6 +214,14 @@ pub(crate) fn is_rejected_login(error: &StoreError) -> bool {
     (error.kind() == Denied && error.is_reachable()) || error.is_login_rejected()
 }
 
+/// Returns whether a server or pooler has checked a login's password and found it wrong.
+pub(crate) fn is_rejected_password(error: &tokio_postgres::Error) -> bool {
+    // PgBouncer, and methods such as LDAP and PAM, have no code of their own for this.
+    error.as_db_error().is_some_and(|reply| {
+        reply.code().code() == "28P01" || reply.message().contains("authentication failed")
+    })
+}
+
 /// Returns whether a login failed in TLS itself or for lack of a `pg_hba.conf` line.
 pub(crate) fn depends_on_tls(error: &tokio_postgres::Error) -> bool {
     match error.as_db_error() {

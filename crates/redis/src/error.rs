@@ -6,7 +6,10 @@
 use std::fmt;
 
 use fencelock_core::Renewed;
-use fencelock_store::{Outcome, StoreError, StoreErrorKind};
+use fencelock_store::{
+    Outcome, StoreError, StoreErrorKind,
+    credentials::{Password, explain_rejection},
+};
 
 /// A classified error that can be cloned for several callers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +41,14 @@ impl Failure {
         let all_unknown = answers.iter().all(|answer| *answer == Renewed::Unknown);
         let any_extended = answers.iter().any(|answer| matches!(answer, Renewed::Extended { .. }));
         all_unknown || (self.retire && !any_extended)
+    }
+
+    /// Completes the failure of a login that has sent `password`.
+    pub(crate) fn of_login_with(self, password: &Password) -> Self {
+        if !self.cause.starts_with("WRONGPASS") {
+            return self;
+        }
+        Self { message: explain_rejection(self.message, password.reveal()), ..self }
     }
 }
 

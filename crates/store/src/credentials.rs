@@ -40,6 +40,16 @@ impl fmt::Debug for Password {
     }
 }
 
+/// Adds a likely reason to the `message` with which a server has rejected `password`.
+///
+/// White space is never trimmed, because it can be part of a password.
+pub fn explain_rejection(message: String, password: &str) -> String {
+    if password.trim() == password {
+        return message;
+    }
+    format!("{message}; the password begins or ends with white space")
+}
+
 /// A password or access token from a [`CredentialsProvider`]. `Debug` omits the password.
 #[derive(Clone, Debug)]
 #[must_use]

@@ -67,6 +67,51 @@ fn blank_lines_in_the_file_are_ignored() {
 }
 
 #[test]
+fn refusal_mentions_white_space_around_the_password() {
+    let servers = [server(), server(), server()];
+    let urls = servers.each_ref().map(|server| format!("redis://{}/0", server.addr()));
+    let sources = ["--store-password-file=password", "--store-password-command=cat password"];
+
+    for store in [urls[0].clone(), urls.join(" ")] {
+        let fixture = Fixture::at(&store);
+        for text in ["PASS \n", "PASS\r", "\tPASS\n"] {
+            fixture.write("password", &text.replace("PASS", SECRET));
+            for source in sources {
+                let ended = fixture.run(["show", "job", source]);
+
+                ended.assert_refused(77, &["rejected", "begins or ends with white space"]);
+                assert!(!ended.stderr.contains(SECRET), "{ended:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn refusal_of_another_password_mentions_no_white_space() {
+    let server = server();
+    let fixture = Fixture::at(&format!("redis://{}/0", server.addr()));
+    fixture.write("password", "two words\r\n");
+
+    let ended = fixture.run(["show", "job", "--store-password-file=password"]);
+
+    ended.assert_refused(77, &["rejected"]);
+    assert!(!ended.stderr.contains("white space"), "{ended:?}");
+}
+
+#[test]
+fn white_space_around_the_password_is_sent() {
+    let server = RedisServer::start();
+    server.cli(&["ACL", "SETUSER", "app", "on", "~*", "&*", "+@all", "> padded "]);
+    let fixture = Fixture::at(&format!("redis://app@{}/0", server.addr()));
+    fixture.write("password", " padded \n");
+
+    let ended = fixture.run(["run", "job", "--store-password-file=password", "--", "true"]);
+
+    assert_eq!(ended.code, 0, "{ended:?}");
+    assert_eq!(ended.stderr, "");
+}
+
+#[test]
 fn unusable_file_exits_78() {
     let fixture = Fixture::new();
     fixture.write("empty", "\n \n\n");

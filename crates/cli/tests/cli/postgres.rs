@@ -165,6 +165,46 @@ fn each_password_source_logs_in_needs_postgres() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn refusal_mentions_white_space_around_the_password_needs_postgres() {
+    let (_server, url) = with_password();
+    let fixture = Fixture::at(&url);
+
+    for text in ["s3?c#ret \n", "s3?c#ret\r", " s3?c#ret\n"] {
+        fixture.write("password", text);
+        for source in ["--store-password-file=password", "--store-password-command=cat password"] {
+            let ended = fixture.run(["ls", source]);
+
+            ended.assert_refused(77, &["rejected", "begins or ends with white space"]);
+            assert!(!ended.stderr.contains("c#ret"), "{ended:?}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn other_refusals_mention_no_white_space_needs_postgres() {
+    let (server, url) = with_password();
+    server.sql("CREATE ROLE closed NOLOGIN PASSWORD ' padded '");
+    server.sql("ALTER ROLE app NOSUPERUSER PASSWORD ' padded '");
+    server.sql("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC");
+
+    for (url, password, cause) in [
+        (url.clone(), "two words", "password authentication failed"),
+        (url.clone(), " padded ", "permission denied"),
+        (url.replace("app@", "closed@"), " padded ", "rejected the login"),
+    ] {
+        let fixture = Fixture::at(&url);
+        fixture.write("password", password);
+
+        let ended = fixture.run(["ls", "--store-password-file=password"]);
+
+        ended.assert_refused(77, &[cause]);
+        assert!(!ended.stderr.contains("white space"), "{ended:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn url_password_is_neither_printed_nor_exported_needs_postgres() {
     let (_server, url) = with_password();
     for secret in [url.replace("app@", "app:s3?c#ret@"), format!("{url}?password=s3?c#ret")] {

@@ -9,6 +9,7 @@ use std::{
 
 use fencelock_store::{
     Credentials, Outcome, StoreError, StoreErrorKind,
+    credentials::explain_rejection,
     fork::{self, CloseOnFork},
     rt::{
         IgnorePoison,
@@ -299,13 +300,20 @@ impl Login<'_> {
         };
 
         let depends_on_tls = error::depends_on_tls(&error);
-        let mut error = error::from_driver(config, error);
-        if let Err(passfile_problem) = password
-            && error.kind() == StoreErrorKind::Denied
-            && !depends_on_tls
-        {
-            error = error.with_source(passfile_problem);
-        }
+        let is_password_rejected = error::is_rejected_password(&error);
+        let error = error::from_driver(config, error);
+        let is_denied = error.kind() == StoreErrorKind::Denied && !depends_on_tls;
+
+        let error = match password {
+            Err(passfile_problem) if is_denied => error.with_source(passfile_problem),
+            Ok(Some(password)) if is_password_rejected => {
+                // The cause survives when the errors of several hosts are merged.
+                let password = String::from_utf8_lossy(&password);
+                let cause = explain_rejection(super::cause(&error), &password);
+                error.with_source(cause)
+            }
+            _ => error,
+        };
         Err(Failure { error, depends_on_tls })
     }
 

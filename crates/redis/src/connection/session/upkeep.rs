@@ -101,7 +101,8 @@ async fn authenticate(
         Some(Ok(Value::ServerError(refused))) => {
             let text = refused.details().unwrap_or_default();
             let (code, _) = error::unwrap_login_error(refused.code(), text);
-            Err(error::from_server(code, "", "the server").message)
+            let failure = error::from_server(code, "", "the server");
+            Err(failure.of_login_with(&credentials.password).message)
         }
         Some(Ok(_)) => Ok(credentials.refresh_at),
         Some(Err(_)) | None => Err("the server did not reply".to_owned()),

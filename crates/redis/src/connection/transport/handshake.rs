@@ -154,7 +154,11 @@ async fn dial(
             return failure;
         }
         let given = if url.has_password() { Credentials::Given } else { Credentials::None };
-        error::from_connect(&error, at, given)
+        let failure = error::from_connect(&error, at, given);
+        match &url.password {
+            Some(password) => failure.of_login_with(password),
+            None => failure,
+        }
     })
 }
 
