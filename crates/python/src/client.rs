@@ -120,9 +120,10 @@ impl Client {
     fn new(py: Python<'_>, settings: Settings) -> PyResult<Self> {
         let session = Session::open(py, &settings);
         let session = session.map_err(|failure| error::convert_for_connect(py, &failure))?;
-        let display =
-            session.get().map(|session| session.client.store_display()).unwrap_or_default();
-        let store = Arc::new(StoreId { display, namespace: settings.namespace() });
+        let client = session.get().map(|session| &session.client);
+        let display = client.map(fencelock::Client::store_display).unwrap_or_default();
+        let identity = client.map(fencelock::Client::store_identity).unwrap_or_default();
+        let store = Arc::new(StoreId { display, identity, namespace: settings.namespace() });
 
         log::flush(py)?;
         Ok(Self { settings, store, session: Mutex::new(Some(session)), replaced: Mutex::default() })

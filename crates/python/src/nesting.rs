@@ -53,12 +53,19 @@ impl Key {
     }
 }
 
-#[derive(PartialEq, Eq)]
 pub(crate) struct StoreId {
     /// The address, without its password.
     pub(crate) display: String,
+    /// The address for comparisons, which may contain a secret.
+    pub(crate) identity: String,
     /// Tells apart the sets of locks at one address.
     pub(crate) namespace: String,
+}
+
+impl PartialEq for StoreId {
+    fn eq(&self, other: &Self) -> bool {
+        self.identity == other.identity && self.namespace == other.namespace
+    }
 }
 
 impl fmt::Display for Key {

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 import fencelock
+from servers import redis_server
 from support import program, run
 
 SECRET = "hunter2"
@@ -113,6 +114,31 @@ def test_passwords_stay_out_of_reprs_and_errors() -> None:
         with pytest.raises(ValueError, match=r"(?i)url|port") as error:
             fencelock.connect(url)
         assert SECRET not in "".join(traceback.format_exception(error.value))
+
+
+def test_password_without_a_colon_stays_out_of_reprs_and_errors() -> None:
+    with redis_server(f"requirepass {SECRET}") as server:
+        locks = fencelock.connect(server.url.replace("//", f"//{SECRET}@"))
+
+        with pytest.raises(fencelock.Denied) as error:
+            locks.lock("a").acquire()
+
+    for shown in (repr(locks), "".join(traceback.format_exception(error.value))):
+        assert "redis://***@" in shown
+        assert SECRET not in shown
+
+
+def test_hidden_user_still_identifies_the_store_for_nesting() -> None:
+    with redis_server() as server:
+        first, same, other = (
+            fencelock.connect(server.url.replace("//", f"//{user}@"))
+            for user in ("first", "first", "other")
+        )
+
+        with first.lock("a"):
+            with pytest.raises(fencelock.AlreadyHeld):
+                same.lock("a").try_acquire()
+            assert other.lock("a").try_acquire() is None
 
 
 def test_connect_starts_no_thread_and_creates_no_file(tmp_path: Path) -> None:

@@ -159,11 +159,11 @@ fn check_nodes(nodes: &[Arc<dyn Store>]) -> Result<(), StoreError> {
     }
 
     for (index, node) in nodes.iter().enumerate() {
-        let address = node.to_string();
+        let address = node.identity();
         // Distinct memory stores have the same address, even when wrapped in another store.
         let is_memory = address.trim_end_matches(')').ends_with("memory:");
         let same = |other: &Arc<dyn Store>| {
-            Arc::ptr_eq(other, node) || (!is_memory && other.to_string() == address)
+            Arc::ptr_eq(other, node) || (!is_memory && other.identity() == address)
         };
         if nodes[..index].iter().any(same) {
             return Err(config(format!("the node {node} is named twice: list each server once")));

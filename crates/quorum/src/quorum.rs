@@ -78,8 +78,7 @@ impl Quorum {
 
         let nodes: Vec<_> =
             stores.into_iter().map(|store| Arc::new(Node::new(store, quarantine))).collect();
-        let names: Vec<_> = nodes.iter().map(|node| node.at.as_str()).collect();
-        let display = format!("quorum({}: {})", nodes.len(), names.join(", "));
+        let display = list(&nodes, |node| node.at.clone());
         let node_timeout = Arc::new(NodeTimeout::new(node_timeout));
 
         Self {
@@ -98,6 +97,10 @@ impl Quorum {
             closed: AtomicBool::new(false),
             display,
         }
+    }
+
+    pub(crate) fn identity(&self) -> String {
+        list(&self.nodes, |node| node.store.identity())
     }
 
     /// Begins a call with the deadline `by`, and returns the current time.
@@ -329,6 +332,12 @@ fn capabilities(stores: &[Arc<dyn Store>], needed: usize, max_ttl: Ttl) -> Capab
     let of_majority = each().map(|can| can.max_ttl).filter(is_accepted).max();
     can.max_ttl = of_majority.unwrap_or(max_ttl).min(max_ttl);
     can
+}
+
+/// Names a quorum by its nodes.
+fn list(nodes: &[Arc<Node>], name: impl Fn(&Node) -> String) -> String {
+    let names: Vec<_> = nodes.iter().map(|node| name(node)).collect();
+    format!("quorum({}: {})", nodes.len(), names.join(", "))
 }
 
 impl fmt::Display for Quorum {

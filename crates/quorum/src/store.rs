@@ -78,6 +78,10 @@ impl Store for QuorumStore {
         self.quorum.can
     }
 
+    fn identity(&self) -> String {
+        self.quorum.identity()
+    }
+
     fn must_reconnect(&self, name: &LockName) -> bool {
         // Even one node may be needed for the majority, because the others may have failed.
         self.quorum.nodes.iter().any(|node| node.store.must_reconnect(name))

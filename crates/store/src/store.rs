@@ -90,6 +90,14 @@ pub trait Store: Send + Sync + fmt::Debug + fmt::Display + 'static {
     /// Returns the features that this store supports.
     fn capabilities(&self) -> Capabilities;
 
+    /// Returns the text by which clients compare and order stores. It may contain a secret.
+    ///
+    /// All releases must agree on it, because it orders the parts of a composite lock.
+    #[doc(hidden)]
+    fn identity(&self) -> String {
+        self.to_string()
+    }
+
     /// Splits `names` into disjoint parts that can each be acquired atomically, without I/O.
     ///
     /// The order must be the same for every client. The default returns a single part, which suits

@@ -61,8 +61,8 @@ fn address(url: &str) -> String {
     // Building a client only parses the URL; it does not connect.
     match Client::builder(join_options(base, &options)).build() {
         Ok(client) => {
-            let shown = client.store_display();
-            without_lone_user(&shown).unwrap_or(shown)
+            let identity = client.store_identity();
+            without_lone_user(&identity).unwrap_or(identity)
         }
         Err(_) => url.to_owned(),
     }
@@ -91,6 +91,7 @@ mod tests {
             ("redis://h", "redis://me:pw@h:6379/0", Some("redis://me:pw@h:6379/0")),
             ("redis://h?replicas=2", "redis://:pw@h?replicas=1", Some("redis://:pw@h?replicas=2")),
             ("unix:///s?user=a", "unix:///s?user=b&pass=pw", Some("unix:///s?user=b&pass=pw")),
+            ("unix://me@/s", "unix://me:pw@/s", Some("unix://me:pw@/s")),
             (
                 "redis+sentinel://a,b/m",
                 "redis+sentinel://a,b/m?sentinel_pass=pw",

@@ -200,7 +200,7 @@ impl ClientBuilder {
         #[cfg(feature = "redis-no-provider")]
         if let Address::Redis(url) = &address {
             let store = self.redis_store(url, Password::OfBuilder)?;
-            let identity = store.to_string();
+            let identity = store.identity();
             let client = Client::assemble(Arc::new(store.clone()), self.settings, Some(&identity));
             client.shared.redis.get_or_init(|| store);
             return Ok(client);
@@ -210,7 +210,7 @@ impl ClientBuilder {
         // Clients of the same servers share an identity, but each `memory:` store is distinct.
         let identity = match &address {
             Address::Memory => None,
-            _ => Some(store.to_string()),
+            _ => Some(store.identity()),
         };
         Ok(Client::assemble(store, self.settings, identity.as_deref()))
     }

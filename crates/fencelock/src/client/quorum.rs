@@ -294,7 +294,7 @@ impl QuorumBuilder {
         let store = builder.build().map_err(Error::from_store)?;
 
         // Clients of the same servers share an identity, but each `memory:` store is distinct.
-        let identity = if has_memory_store { None } else { Some(store.to_string()) };
+        let identity = if has_memory_store { None } else { Some(store.identity()) };
         Ok(Client::assemble(Arc::new(store), self.each.settings, identity.as_deref()))
     }
 

@@ -97,7 +97,7 @@ pub(crate) struct Context {
     pub(crate) display: Arc<str>,
     /// Records metrics that belong to no lock class.
     pub(crate) meter: Meter,
-    /// Identifies the store in nesting checks.
+    /// Identifies the store in nesting checks and composite locks. It may contain a secret.
     pub(crate) identity: Arc<str>,
     /// The lines of metadata that describe this process.
     pub(crate) own_metadata: String,

@@ -18,6 +18,7 @@ mod fenced;
 mod guards;
 mod hold_limits;
 mod keeper;
+mod lone_user;
 mod loss;
 mod lost_revocation;
 mod mutex;

@@ -1,0 +1,98 @@
+//! Tests a Redis URL that has a user but no password, which `redis-cli` reads as a password.
+
+use fencelock::{Attempt, Client, ErrorKind, config::RestartGuard};
+use fencelock_testkit::RedisServer;
+
+const SECRET: &str = "madeUpSecret";
+
+fn url_as(user: &str, server: &RedisServer) -> String {
+    format!("redis://{user}@{}/0", server.addr())
+}
+
+fn client(url: &str) -> Client {
+    Client::builder(url).build().unwrap()
+}
+
+fn quorum(urls: &[String]) -> Client {
+    let builder = Client::quorum_builder(urls).restart_guard(RestartGuard::Off);
+    builder.node_timeout(std::time::Duration::from_secs(30)).build().unwrap()
+}
+
+#[test]
+fn no_kind_of_url_shows_it() {
+    for url in [
+        "redis://USER@h",
+        "redis://USER:@h",
+        "rediss://USER@h",
+        "redis://h?username=USER",
+        "redis+cluster://USER@h,i",
+        "redis+sentinel://USER@h,i/service",
+        "redis+unix://USER@/socket",
+    ] {
+        let client = client(&url.replace("USER", SECRET));
+
+        let shown = format!("{} {client:?} {:?}", client.store_display(), client.mutex("job"));
+
+        assert!(shown.contains("***"), "{url}: {shown}");
+        assert!(!shown.contains(SECRET), "{url}: {shown}");
+    }
+}
+
+#[tokio::test]
+async fn errors_do_not_show_it() {
+    let servers = [(); 3].map(|()| RedisServer::builder().password(SECRET).start());
+    let urls = servers.each_ref().map(|server| url_as(SECRET, server));
+
+    for client in [client(&urls[0]), quorum(&urls)] {
+        let error = client.mutex("job").lock().await.unwrap_err();
+
+        assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
+        assert!(!format!("{error} {error:?}").contains(SECRET), "{error:?}");
+    }
+}
+
+#[test]
+fn user_with_a_password_is_shown() {
+    let from_builder = Client::builder("redis://app@h").password(SECRET).build().unwrap();
+
+    for client in [client("redis://app:secret@h"), from_builder] {
+        assert_eq!(client.store_display(), "redis://app@h:6379/0 (native)");
+    }
+}
+
+/// Released clients sort the parts by a text with the user, and another order could deadlock with them.
+#[tokio::test]
+async fn it_orders_the_parts_of_a_composite_lock() {
+    let servers = [RedisServer::start(), RedisServer::start()];
+
+    for connect in [|url: String| client(&url), |url: String| quorum(&[url])] {
+        for (first, second) in [(&servers[0], &servers[1]), (&servers[1], &servers[0])] {
+            let early = connect(url_as("a", first));
+            let late = connect(url_as("b", second));
+            let both = late.all_of([late.mutex("late").into(), early.mutex("early").into()]);
+
+            let order = both.run(|held| async move {
+                held.parts().map(|part| part.name().to_string()).collect::<Vec<_>>()
+            });
+
+            assert_eq!(order.await.unwrap(), ["early", "late"]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn it_identifies_the_store_for_nesting() {
+    let server = RedisServer::start();
+    let [outer, same, other] = ["a", "a", "b"].map(|user| client(&url_as(user, &server)));
+    let job = outer.mutex("job");
+
+    let nested = job.run(|_held| async {
+        let error = same.mutex("job").try_lock().await.unwrap_err();
+        let attempt = other.mutex("job").try_lock().await.unwrap();
+        (error, attempt)
+    });
+    let (error, attempt) = nested.await.unwrap();
+
+    assert_eq!(error.kind(), ErrorKind::AlreadyHeld, "{error}");
+    assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
+}
