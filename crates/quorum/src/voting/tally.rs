@@ -120,6 +120,9 @@ pub(crate) fn no_quorum<A>(
     if errors(results).filter(|error| error.is_login_rejected()).count() > quorum.spare() {
         error = error.login_rejected();
     }
+    if error.kind() == StoreErrorKind::NotAcknowledged && lacked_only_time(results) {
+        error = error.cut_short();
+    }
     if let Some(advice) = errors(results).find_map(StoreError::init_advice) {
         error = error.with_init_advice(advice);
     }
@@ -134,6 +137,13 @@ pub(crate) fn no_quorum<A>(
 
     // A majority is reachable, so the addresses are correct.
     if reached(results) >= needed { error.partial() } else { error }
+}
+
+/// Returns whether every missing acknowledgement was cut short by the round's deadline.
+fn lacked_only_time<A>(results: &[Option<NodeResult<A>>]) -> bool {
+    errors(results)
+        .filter(|error| error.kind() == StoreErrorKind::NotAcknowledged)
+        .all(StoreError::is_cut_short)
 }
 
 /// Describes each node's result, and adds advice if too many nodes were silent.

@@ -150,7 +150,7 @@ impl Acknowledgement {
         let limit = time_left / 8 * 7;
         match clock.timeout_at(now.saturating_add(limit), acknowledged).await {
             Some(Ok(result)) => result,
-            _ => Err(self.rounds.missing(limit, "the request timed out")),
+            _ => Err(self.rounds.missing(limit, "the request timed out").cut_short()),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Drives an attempt that does not queue, as `try_lock` and polling waiters make it.
 
-use fencelock_store::{Outcome, StoreErrorKind};
+use fencelock_store::Outcome;
 
 use super::PendingAcquire;
 use crate::{
@@ -59,9 +59,7 @@ async fn send_until_certain(
         };
 
         // A resend can end the attempt with another error, so note this one now.
-        if error.kind() == StoreErrorKind::NotAcknowledged {
-            wait.failures.note_unacknowledged();
-        }
+        wait.failures.unacknowledged.note(&error);
 
         let limit = wait.deadline.reply_by(&context.timeouts());
         let should_repeat = error.is_transient() && pending.is_uncertain();

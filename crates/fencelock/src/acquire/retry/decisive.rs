@@ -8,7 +8,7 @@
 //! - The holder may be a grant that this client has abandoned. If the last reply leaves that open,
 //!   the attempt fails.
 //! - An earlier grant of this call was not acknowledged. A promoted replica can have that grant
-//!   without its withdrawal, so the call fails.
+//!   without its withdrawal, so the call fails, unless `Unacknowledged` excuses the grant.
 //!
 //! There are at most [`MOST_REPEATS`] further votes. Together they get one request timeout, within the
 //! call's wait limit, because a call that outwaited a real holder could run its job again. A long
@@ -61,7 +61,7 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
 
     match result {
         // This ends the call, because a retry could outwait a real holder.
-        AttemptResult::Busy(_) if wait.failures.was_unacknowledged() => {
+        AttemptResult::Busy(_) if wait.failures.unacknowledged.is_doubtful() => {
             Err(wait.behind_unacknowledged_grant())
         }
         AttemptResult::Busy(busy) if busy.may_be_own => {

@@ -2,6 +2,7 @@
 
 use fencelock_core::Moment;
 
+use super::unacknowledged::Unacknowledged;
 use crate::{
     acquire::options::LockOptions,
     types::{Error, ErrorKind, Failures},
@@ -17,8 +18,7 @@ pub(crate) struct WaitFailures {
     reported_error: bool,
     /// The attempts that were too late or unacknowledged. Each can cost the queue position.
     missed_turns: u32,
-    /// Whether a request of this call has failed with `NotAcknowledged`. Nothing resets this.
-    was_unacknowledged: bool,
+    pub(crate) unacknowledged: Unacknowledged,
 }
 
 impl WaitFailures {
@@ -32,14 +32,6 @@ impl WaitFailures {
 
     pub(super) const fn has_missed_several_turns(&self) -> bool {
         self.missed_turns > 1
-    }
-
-    pub(crate) const fn was_unacknowledged(&self) -> bool {
-        self.was_unacknowledged
-    }
-
-    pub(crate) fn note_unacknowledged(&mut self) {
-        self.was_unacknowledged = true;
     }
 
     /// Takes over the last error of the tasks that were ahead of this one.
