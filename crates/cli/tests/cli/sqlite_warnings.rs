@@ -61,14 +61,56 @@ fn doctor_reports_a_foreign_table_but_not_statistics() {
 }
 
 #[test]
-fn runbook_returns_the_file_to_the_application() {
+fn changed_user_version_is_explained_only_by_a_foreign_table() {
+    for (version, code, reason) in
+        [(5, 78, "use the newer fencelock"), (1, 70, "duplicate column name")]
+    {
+        let fixture = with_orders();
+        open(&fixture).pragma_update(None, "user_version", version).unwrap();
+
+        let shared = fixture.run(RUN);
+        let doctor = fixture.run(["doctor"]);
+        open(&fixture).execute_batch("DROP TABLE orders").unwrap();
+        let alone = fixture.run(RUN);
+
+        shared.assert_refused(code, &[reason, "\"orders\"", "docs/operating/runbook.md"]);
+        assert!(doctor.stdout.contains("\"orders\""), "{doctor:?}");
+        alone.assert_refused(code, &[reason]);
+        assert!(!alone.stderr.contains("runbook"), "{alone:?}");
+    }
+}
+
+/// Runs the runbook's statements as `sqlite3 -bail` does: it closes the file at the first error.
+fn follow_runbook(fixture: &Fixture) -> rusqlite::Result<()> {
     let runbook = include_str!("../../../../docs/operating/runbook.md");
     let (_, section) = runbook.split_once("## The lock file has other tables").unwrap();
     let (_, block) = section.split_once("```sql").unwrap();
     let (statements, _) = block.split_once("```").unwrap();
+
+    open(fixture).execute_batch(statements)
+}
+
+#[test]
+fn runbook_does_not_change_another_database() {
+    let fixture = Fixture::new();
+    let database = open(&fixture);
+    let tables = "CREATE TABLE lock (a); CREATE TABLE place (a); CREATE TABLE share (a)";
+    database.execute_batch(tables).unwrap();
+    database.pragma_update(None, "user_version", 7).unwrap();
+
+    let error = follow_runbook(&fixture).unwrap_err();
+
+    let number = |query| database.query_row(query, [], |row| row.get::<_, i64>(0)).unwrap();
+    assert!(error.to_string().contains("is_a_lock_file"), "{error}");
+    assert_eq!(number("SELECT count(*) FROM sqlite_schema"), 3);
+    assert_eq!(number("PRAGMA user_version"), 7);
+}
+
+#[test]
+fn runbook_returns_the_file_to_the_application() {
     let fixture = with_orders();
 
-    open(&fixture).execute_batch(statements).unwrap();
+    follow_runbook(&fixture).unwrap();
 
     fixture.run(RUN).assert_one_line(&["belongs to another program"]);
     let database = open(&fixture);

@@ -10,12 +10,14 @@ use std::{
     sync::Mutex,
 };
 
-use fencelock_store::{fork::PerProcess, rt::IgnorePoison};
+use fencelock_store::{StoreError, fork::PerProcess, rt::IgnorePoison};
 use rusqlite::{Connection, OptionalExtension as _};
 
+use crate::failure::Failure;
+
 /// What a user should do about a foreign table.
-pub(crate) const REMEDY: &str =
-    "stop all clients, and give the locks a file of their own, as the runbook describes";
+pub(crate) const REMEDY: &str = "stop all clients, and give the locks a file of their own, as \
+    docs/operating/runbook.md describes";
 
 /// Returns the name of a table that belongs neither to the store nor to SQLite, if there is one.
 pub(crate) fn find(sql: &Connection) -> rusqlite::Result<Option<String>> {
@@ -37,6 +39,24 @@ pub(crate) fn describe(table: &str) -> String {
          with another copy of SQLite, such as Python's sqlite3, can lose commits or corrupt it, \
          and migrations that count in user_version can be skipped"
     )
+}
+
+/// Adds a foreign table, if there is one, to a refused layout or a failed migration.
+pub(crate) fn explain_layout(failure: Failure, sql: &Connection, path: &Path) -> Failure {
+    // The caller recognises these by their variant.
+    if failure.delay().is_some() || failure.is_full() {
+        return failure;
+    }
+    let Ok(Some(table)) = find(sql) else { return failure };
+
+    // The advice is conditional, because a later layout may have more tables.
+    let error = failure.into_store_error(path);
+    let message = format!(
+        "{}; the file also has the table {table:?}; if that is your application's, its migrations \
+         may have changed user_version, so {REMEDY}",
+        error.message()
+    );
+    Failure::Store(StoreError::new(error.kind(), error.outcome(), message).with_source_of(error))
 }
 
 /// Searches for a foreign table in a connection's first transaction, and after each schema change.

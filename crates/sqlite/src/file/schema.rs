@@ -13,6 +13,7 @@ use rustix::fs::FlockOperation;
 use crate::{
     failure::Failure,
     file::{
+        foreign_tables,
         handle::Handle,
         ownership,
         path::{self, FileId, Present},
@@ -272,23 +273,24 @@ pub(crate) fn claim(sql: &Connection, path: &Path) -> Result<(), Failure> {
         identity = Identity::read_at_once(sql)?;
     }
     if identity.application == APPLICATION_ID && matches!(identity.layout, WITHOUT_LINES | ALONE) {
-        migrate(sql)?;
+        migrate(sql).map_err(|failure| foreign_tables::explain_layout(failure, sql, path))?;
         identity = Identity::read_at_once(sql)?;
     }
 
-    let path = path.display();
+    let shown = path.display();
     if identity.application != APPLICATION_ID {
         return Err(Failure::Store(path::config(format!(
-            "sqlite:{path}: this database belongs to another program and was not modified; use \
+            "sqlite:{shown}: this database belongs to another program and was not modified; use \
              another path"
         ))));
     }
     if identity.layout != LAYOUT {
-        return Err(Failure::Store(path::config(format!(
-            "sqlite:{path}: the file has layout version {}, but this program supports version \
+        let refusal = Failure::Store(path::config(format!(
+            "sqlite:{shown}: the file has layout version {}, but this program supports version \
              {LAYOUT}; use the newer fencelock in every process that shares the file",
             identity.layout
-        ))));
+        )));
+        return Err(foreign_tables::explain_layout(refusal, sql, path));
     }
 
     let mode: String = sql.query_row("PRAGMA journal_mode", [], |row| row.get(0))?;
