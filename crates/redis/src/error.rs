@@ -50,6 +50,20 @@ impl Failure {
         }
         Self { message: explain_rejection(self.message, password.reveal()), ..self }
     }
+
+    /// Completes the failure of a login whose URL has a user but no password.
+    pub(crate) fn of_lone_user(self) -> Self {
+        if !self.cause.starts_with("NOAUTH") {
+            return self;
+        }
+
+        let message = format!(
+            "{}; the URL has a user name but no password; use USER:PASSWORD@HOST or \
+             :PASSWORD@HOST instead",
+            self.message
+        );
+        Self { message, ..self }
+    }
 }
 
 impl From<Failure> for StoreError {

@@ -47,7 +47,9 @@ pub fn explain_rejection(message: String, password: &str) -> String {
     if password.trim() == password {
         return message;
     }
-    format!("{message}; the password begins or ends with white space")
+
+    // Without the parentheses, the server's reply after a colon would look like the password.
+    format!("{message} (the password begins or ends with white space)")
 }
 
 /// A password or access token from a [`CredentialsProvider`]. `Debug` omits the password.

@@ -79,7 +79,10 @@ fn refusal_mentions_white_space_around_the_password() {
             for source in sources {
                 let ended = fixture.run(["show", "job", source]);
 
-                ended.assert_refused(77, &["rejected", "begins or ends with white space"]);
+                ended.assert_refused(
+                    77,
+                    &["rejected", "(the password begins or ends with white space)"],
+                );
                 assert!(!ended.stderr.contains(SECRET), "{ended:?}");
             }
         }
@@ -178,6 +181,18 @@ fn wrong_password_is_not_printed() {
         let ended = Fixture::new().run(["acquire", "x", "--store", &url]);
         assert_eq!(ended.code, 77, "{ended:?}");
         assert!(!ended.stderr.contains("wr0ng-pass"), "{ended:?}");
+    }
+}
+
+#[test]
+fn refusal_mentions_a_lone_user_once() {
+    let server = server();
+
+    for url in ["redis://app@HOST", "redis://HOST?username=app"] {
+        let ended = Fixture::at(&url.replace("HOST", &server.addr())).run(["show", "job"]);
+
+        assert_eq!(ended.code, 77, "{ended:?}");
+        assert_eq!(ended.stderr.matches("a user name but no password").count(), 1, "{ended:?}");
     }
 }
 

@@ -174,7 +174,10 @@ fn refusal_mentions_white_space_around_the_password_needs_postgres() {
         for source in ["--store-password-file=password", "--store-password-command=cat password"] {
             let ended = fixture.run(["ls", source]);
 
-            ended.assert_refused(77, &["rejected", "begins or ends with white space"]);
+            ended.assert_refused(
+                77,
+                &["rejected", "(the password begins or ends with white space)"],
+            );
             assert!(!ended.stderr.contains("c#ret"), "{ended:?}");
         }
     }

@@ -51,6 +51,21 @@ async fn errors_do_not_show_it() {
     }
 }
 
+#[tokio::test]
+async fn only_its_refusal_gives_the_forms_with_a_password() {
+    let server = RedisServer::builder().password(SECRET).start();
+    let refusal = async |url: String| client(&url).mutex("job").lock().await.unwrap_err();
+
+    let lone = refusal(url_as(SECRET, &server)).await.to_string();
+    let absent = refusal(format!("redis://{}/0", server.addr())).await.to_string();
+    let wrong = refusal(url_as("app:wrong", &server)).await.to_string();
+
+    assert!(lone.contains("a user name but no password"), "{lone}");
+    assert!(lone.contains("USER:PASSWORD@HOST or :PASSWORD@HOST"), "{lone}");
+    assert!(!absent.contains("PASSWORD@HOST"), "{absent}");
+    assert!(!wrong.contains("PASSWORD@HOST"), "{wrong}");
+}
+
 #[test]
 fn user_with_a_password_is_shown() {
     let from_builder = Client::builder("redis://app@h").password(SECRET).build().unwrap();

@@ -157,6 +157,7 @@ async fn dial(
         let failure = error::from_connect(&error, at, given);
         match &url.password {
             Some(password) => failure.of_login_with(password),
+            None if url.user.is_some() => failure.of_lone_user(),
             None => failure,
         }
     })
