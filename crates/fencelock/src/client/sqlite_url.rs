@@ -11,7 +11,7 @@ use std::{
 use fencelock_store::{fork::PerProcess, rt::IgnorePoison};
 
 const SLASHES: &str = "three slashes start an absolute path";
-const OPTIONS: &str = "it takes no options, so the text from `?` is part of the name";
+const OPTIONS: &str = "SQLite URLs take no options here, so the text from `?` is part of the name";
 const CHANGE_TOGETHER: &str = "to use another file, stop all clients and change them together, \
      because clients of different files do not exclude each other";
 

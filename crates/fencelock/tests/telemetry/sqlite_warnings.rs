@@ -169,7 +169,7 @@ fn url_with_both_mistakes_has_both_causes() {
 
     let warnings = warnings("twice.db").concat();
     assert!(warnings.contains("three slashes"), "{warnings}");
-    assert!(warnings.contains("no options"), "{warnings}");
+    assert!(warnings.contains("SQLite URLs take no options here"), "{warnings}");
 }
 
 #[test]

@@ -98,7 +98,8 @@ fn duration(text: &str) -> Result<Duration, StoreError> {
     match url_duration::parse(text, AckSettings::MIN_TIMEOUT..=LONGEST_IN_URL) {
         Some(duration) if has_unit => Ok(duration),
         _ => Err(config(
-            "acknowledge_within in the Redis URL must be a duration such as 100ms or 2s",
+            "acknowledge_within in the Redis URL must be a duration of at least 1ms, such as \
+             100ms or 2s",
         )),
     }
 }
@@ -155,7 +156,7 @@ mod tests {
             ("replicas=1&acknowledge_within=1", "acknowledge_within"),
             ("replicas=1&acknowledge_within=0ms", "acknowledge_within"),
             ("replicas=1&acknowledge_within=1.5", "acknowledge_within"),
-            ("replicas=1&acknowledge_within=0.5ms", "acknowledge_within"),
+            ("replicas=1&acknowledge_within=0.5ms", "at least 1ms"),
             ("replicas=1&acknowledge_within=4294967296s", "acknowledge_within"),
             ("acknowledge_within=1s", "replicas=N"),
             ("replica=1", "'replicas'"),
