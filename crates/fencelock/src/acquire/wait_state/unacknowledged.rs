@@ -4,8 +4,8 @@
 //! itself. But a distant client's first request must also connect, and can run out of time beside a
 //! healthy replica. The withdrawal of that grant is repeated with whichever server is the primary.
 //!
-//! One such grant is therefore excused until a later request of the call fails, as one usually does
-//! in a failover. Nothing resets the doubt.
+//! One grant that looks like this is therefore excused until a later request of the call fails, as
+//! one usually does in a failover. Nothing resets the doubt.
 
 use fencelock_store::{Outcome, StoreError, StoreErrorKind};
 
@@ -14,7 +14,7 @@ use fencelock_store::{Outcome, StoreError, StoreErrorKind};
 pub(crate) enum Unacknowledged {
     #[default]
     None,
-    /// The last request to fail was the first such grant, and it ran out of time.
+    /// The last request to fail was the first such grant, and it [is excusable](is_excusable).
     Excused,
     /// A busy reply may describe one of the grants.
     Doubtful,
@@ -27,7 +27,7 @@ impl Unacknowledged {
 
         *self = match *self {
             Self::None if !is_unacknowledged => Self::None,
-            Self::None if ran_out_of_time(error) => Self::Excused,
+            Self::None if is_excusable(error) => Self::Excused,
             Self::None | Self::Excused | Self::Doubtful => Self::Doubtful,
         };
     }
@@ -37,10 +37,11 @@ impl Unacknowledged {
     }
 }
 
-/// Returns whether an unacknowledged grant had too little time, and is being withdrawn.
-fn ran_out_of_time(error: &StoreError) -> bool {
-    // One server then has no time to confirm its withdrawal either. A quorum withdraws in the
-    // background, so its outcome says nothing and it marks the error instead.
-    let lacked_time = error.outcome() == Outcome::Unknown || error.is_cut_short();
-    lacked_time && !error.is_grant_kept()
+/// Returns whether an unacknowledged grant is being withdrawn, and either its withdrawal is
+/// unconfirmed, for any reason, or it was cut short.
+fn is_excusable(error: &StoreError) -> bool {
+    // One server that runs out of time cannot confirm its withdrawal either. A quorum withdraws in
+    // the background, so its outcome says nothing and it marks the error instead.
+    let may_have_lacked_time = error.outcome() == Outcome::Unknown || error.is_cut_short();
+    may_have_lacked_time && !error.is_grant_kept()
 }
