@@ -56,8 +56,9 @@ async fn former_owner_is_left() {
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
 }
 
+/// The message need not mention loading, because the deadline can interrupt the last attempt.
 #[tokio::test(flavor = "multi_thread")]
-async fn real_owner_is_reported_as_loading() {
+async fn real_owner_is_unavailable() {
     let (cluster, store, lock) = deployment();
     let _held = take(&store, &lock, token()).await;
     reload(&cluster.servers()[OTHER]);
