@@ -48,6 +48,7 @@ mod fenced {
     };
 }
 
+#[cfg(unix)] // `FencedFile` needs Unix.
 mod fenced_file {
     use fencelock::fenced::file::{FencedFile, FileError};
 }

@@ -8,7 +8,7 @@ use fencelock_store::{
 };
 use tokio_postgres::error::DbError;
 
-use crate::config::Config;
+use crate::{config::Config, sys};
 
 /// The kind of an error, and the words that follow the store's name.
 type Class = (StoreErrorKind, &'static str);
@@ -99,9 +99,7 @@ pub(crate) fn from_driver(config: &Config, error: tokio_postgres::Error) -> Stor
     // The driver reveals the kind of these errors only through their text.
     let class = match (tls_error(&error), &*summary) {
         (Some(tls), _) => of_tls(tls),
-        (_, "invalid configuration") => {
-            (Denied, "requires a password; set a password file, PGPASSWORD or ~/.pgpass")
-        }
+        (_, "invalid configuration") => (Denied, sys::NO_PASSWORD),
         (_, "authentication error") => (
             Denied,
             "offers no acceptable way to log in; check channel_binding, sslmode and pg_hba.conf",

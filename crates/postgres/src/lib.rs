@@ -32,7 +32,7 @@
 //! the highest one issued or reserved.
 //!
 //! [`Store`]: fencelock_store::Store
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod builder;
 mod config;
@@ -43,6 +43,7 @@ mod executor;
 mod notifications;
 mod sql;
 mod store;
+mod sys;
 mod table;
 
 pub use self::{builder::Builder, store::PostgresStore};

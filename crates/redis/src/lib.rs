@@ -68,6 +68,7 @@ mod keys;
 mod notice;
 mod protocol;
 mod store;
+mod sys;
 mod topology;
 
 pub use fencelock_store::{Credentials, CredentialsProvider};

@@ -3,6 +3,7 @@
 //! Switching to another runtime, or a simulated one, requires changing only this module.
 
 mod poison;
+pub(crate) mod sys;
 mod timer;
 mod tokio_clock;
 
@@ -10,7 +11,6 @@ use std::{
     cell::{Cell, RefCell},
     future::Future,
     io,
-    os::fd::OwnedFd,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{Arc, Condvar, Mutex},
@@ -19,13 +19,15 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{ListenerId, Moment, StoreTime, Token};
+use fencelock_core::{ListenerId, Token};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
-use rustix::time::{ClockId, Timespec, clock_gettime};
 
+#[cfg(unix)]
+pub use self::sys::{datagram, watched};
 pub(crate) use self::timer::CAN_PAUSE;
 pub use self::{
     poison::IgnorePoison,
+    sys::{boottime_now, monotonic_now, wall_now},
     timer::{has_timers, sleep, timeout},
     tokio_clock::TokioClock,
 };
@@ -41,44 +43,16 @@ pub mod sync {
 
 /// Asynchronous sockets and file descriptors.
 pub mod net {
-    pub(crate) use tokio::net::{TcpSocket, UnixSocket};
+    pub(crate) use tokio::net::TcpSocket;
     pub use tokio::{
-        io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, split, unix::AsyncFd},
-        net::{TcpStream, UnixDatagram, UnixStream, lookup_host, tcp, unix},
+        io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, split},
+        net::{TcpStream, lookup_host, tcp},
     };
+
+    pub use super::sys::net::*;
 }
 
 pub use tokio::{pin, select, task_local};
-
-/// Reads the clock that advances during system suspend.
-#[must_use]
-pub fn boottime_now() -> Moment {
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    let clock = ClockId::Boottime;
-    // On other systems, either the monotonic clock counts suspended time or no clock does.
-    #[cfg(not(any(target_os = "linux", target_os = "android")))]
-    let clock = ClockId::Monotonic;
-    Moment::from_nanos(nanos(clock_gettime(clock)))
-}
-
-/// Reads the clock that pauses during system suspend on Linux. On macOS, it keeps advancing.
-#[must_use]
-pub fn monotonic_now() -> Moment {
-    Moment::from_nanos(nanos(clock_gettime(ClockId::Monotonic)))
-}
-
-/// Reads the wall clock, in microseconds since 1970. It can step, so use it only for fencing tokens
-/// and display.
-#[must_use]
-pub fn wall_now() -> StoreTime {
-    StoreTime::from_micros(nanos(clock_gettime(ClockId::Realtime)) / 1_000)
-}
-
-fn nanos(time: Timespec) -> u64 {
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    let rest = u64::try_from(time.tv_nsec).unwrap_or(0);
-    seconds.saturating_mul(1_000_000_000).saturating_add(rest)
-}
 
 /// Blocks the calling thread.
 pub(crate) fn sleep_thread(span: Duration) {
@@ -187,43 +161,11 @@ pub fn keep_alive(stream: &net::TcpStream) -> io::Result<()> {
     Ok(sockopt::set_tcp_keepcnt(stream, 3)?)
 }
 
-/// Registers a non-blocking socket with the current runtime.
-///
-/// # Errors
-///
-/// Fails outside a runtime, or if the runtime has no I/O driver.
-pub fn datagram(socket: std::os::unix::net::UnixDatagram) -> io::Result<net::UnixDatagram> {
-    registered(|| net::UnixDatagram::from_std(socket))
-}
-
-/// Registers a non-blocking file descriptor with the current runtime.
-///
-/// # Errors
-///
-/// Fails outside a runtime, or if the runtime has no I/O driver.
-pub fn watched(descriptor: OwnedFd) -> io::Result<net::AsyncFd<OwnedFd>> {
-    // The deprecation concerns types that may misreport their descriptor. `OwnedFd` owns it.
-    #[allow(deprecated)]
-    registered(|| net::AsyncFd::with_interest(descriptor, tokio::io::Interest::READABLE))
-}
-
 /// Returns `true` inside a Tokio runtime that can use sockets. This opens a socket to find out.
 #[must_use]
 pub fn has_io() -> bool {
-    let register = || {
-        let socket = std::os::unix::net::UnixDatagram::unbound()?;
-        socket.set_nonblocking(true)?;
-        net::UnixDatagram::from_std(socket)
-    };
     // Only a panic shows a missing driver. The caller's own socket reports any other failure.
-    runtime_id().is_some() && catch_unwind(register).is_ok()
-}
-
-/// Converts the panic of a runtime without an I/O driver into an error. Tokio offers no way to
-/// check in advance.
-fn registered<T>(register: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    catch_unwind(AssertUnwindSafe(register))
-        .unwrap_or_else(|_| Err(io::Error::other("the runtime was built without I/O")))
+    runtime_id().is_some() && catch_unwind(sys::register_a_socket).is_ok()
 }
 
 /// Returns the wall-clock time elapsed since `moment`, or `None` if it is in the future.
@@ -472,7 +414,9 @@ pub fn jitter_with(span: Duration, chance: u32) -> Duration {
 pub fn danger_simulate(seed: u64) -> TokioClock {
     GENERATOR.set(Some((process_id(), StdRng::seed_from_u64(seed))));
     IS_SIMULATED.set(true);
-    TokioClock::following_from(Moment::START.saturating_add(Duration::from_secs(3_600)))
+
+    let start = fencelock_core::Moment::START.saturating_add(Duration::from_secs(3_600));
+    TokioClock::following_from(start)
 }
 
 thread_local! {

@@ -2,10 +2,7 @@
 //!
 //! Calling `fork` is the only use of `unsafe` in this crate's tests.
 
-use std::{
-    collections::HashSet,
-    io::{Read as _, Write as _},
-};
+use std::collections::HashSet;
 
 use fencelock_store::{core::Token, rt};
 
@@ -36,7 +33,10 @@ fn every_bit_of_a_token_is_random() {
 }
 
 #[test]
+#[cfg(unix)] // Windows has no `fork`.
 fn forked_child_generates_different_tokens() {
+    use std::io::{Read as _, Write as _};
+
     let (mut reader, mut writer) = std::io::pipe().expect("a pipe");
     // If tokens came from a generator in memory, both processes would now have a copy of it.
     let before = rt::fresh_token();

@@ -3,39 +3,51 @@
 //!
 //! Helpers panic with a message instead of returning errors. The crate depends on no other
 //! workspace crate, so it cannot share their bugs. It requires Linux (`/proc`, `PDEATHSIG` and
-//! `LD_PRELOAD`), but must compile elsewhere, because Cargo builds it for the examples.
+//! `LD_PRELOAD`), but must compile elsewhere, because Cargo builds it for the examples and for the
+//! tests without servers.
 #![deny(unsafe_code)]
 
-mod acceptor;
 pub mod certificates;
-pub mod clock;
-pub mod fake;
-mod isolation;
-pub mod monitor;
-pub mod port;
-mod postgres;
-pub mod preload;
-pub mod process;
-pub mod proxy;
-pub mod redis;
-mod resp;
-#[cfg(target_os = "linux")]
-mod sandbox;
 pub mod seeds;
-mod sys;
-pub mod witness;
+mod wait;
 
 pub use certificates::{Authority, Certificate};
-pub use clock::ServerClock;
-pub use fake::{FakeServer, Reply};
-pub use isolation::in_own_process;
-pub use monitor::{Monitor, Seen};
-pub use postgres::{PgBouncer, Postgres, PostgresBuilder};
-pub use process::{Process, eventually, process_exists};
-pub use proxy::Proxy;
-pub use redis::{
-    Persistence, RedisCluster, RedisClusterBuilder, RedisServer, RedisServerBuilder, Replicated,
-};
-#[cfg(target_os = "linux")]
-pub use sandbox::forbidding_chown;
-pub use witness::Witness;
+#[cfg(unix)]
+pub use unix::*;
+pub use wait::{eventually, poll_interval};
+
+/// Everything that starts a server or controls a process.
+#[cfg(unix)]
+#[path = "."]
+mod unix {
+    pub(crate) mod acceptor;
+    pub mod clock;
+    pub mod fake;
+    pub(crate) mod isolation;
+    pub mod monitor;
+    pub mod port;
+    pub(crate) mod postgres;
+    pub mod preload;
+    pub mod process;
+    pub mod proxy;
+    pub mod redis;
+    pub(crate) mod resp;
+    #[cfg(target_os = "linux")]
+    pub(crate) mod sandbox;
+    pub(crate) mod sys;
+    pub mod witness;
+
+    pub use clock::ServerClock;
+    pub use fake::{FakeServer, Reply};
+    pub use isolation::in_own_process;
+    pub use monitor::{Monitor, Seen};
+    pub use postgres::{PgBouncer, Postgres, PostgresBuilder};
+    pub use process::{Process, process_exists};
+    pub use proxy::Proxy;
+    pub use redis::{
+        Persistence, RedisCluster, RedisClusterBuilder, RedisServer, RedisServerBuilder, Replicated,
+    };
+    #[cfg(target_os = "linux")]
+    pub use sandbox::forbidding_chown;
+    pub use witness::Witness;
+}

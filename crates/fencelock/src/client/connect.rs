@@ -13,7 +13,7 @@ use fencelock_redis::RedisStore;
 use fencelock_store::{MemoryStore, Store};
 
 use super::{Client, url::Address};
-use crate::{engine::Settings, types::Error};
+use crate::{engine::Settings, sys, types::Error};
 
 /// Creates a client for the store at `url`, with default settings.
 ///
@@ -432,16 +432,10 @@ enum Password {
     OfUrl,
 }
 
-#[cfg(feature = "sqlite")]
 fn sqlite(url: &str, path: &str) -> Result<Arc<dyn Store>, Error> {
-    let store = fencelock_sqlite::SqliteStore::open(path).map_err(Error::from_store)?;
-    super::sqlite_url::warn_if_misread(url, store.path());
-    Ok(Arc::new(store))
-}
-
-#[cfg(not(feature = "sqlite"))]
-fn sqlite(_: &str, _: &str) -> Result<Arc<dyn Store>, Error> {
-    Err(Error::config("SQLite support is not compiled in; enable the `sqlite` feature"))
+    let (store, file) = sys::open_sqlite(path)?;
+    super::sqlite_url::warn_if_misread(url, &file);
+    Ok(store)
 }
 
 impl fmt::Debug for ClientBuilder {

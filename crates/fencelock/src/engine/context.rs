@@ -33,10 +33,11 @@ use super::{
 };
 use crate::{
     lease::LeaseCell,
+    sys,
     telemetry::Meter,
     types::{
         BestContact, Contact, Error, ErrorKind, MAX_STRETCH, RequestTimeouts, StoreHistory,
-        TimeoutSettings, Wait, metadata, process,
+        TimeoutSettings, Wait, metadata,
     },
 };
 
@@ -157,7 +158,7 @@ impl Context {
             owners: Owners::default(),
             display: Arc::from(display),
             identity: Arc::from(identity),
-            own_metadata: metadata::own(process::host_name().as_deref(), process),
+            own_metadata: metadata::own(sys::host_name().as_deref(), process),
             process,
             this_process: OnceLock::new(),
             offset: Mutex::new(StoreOffset::new()),
@@ -355,7 +356,7 @@ impl Context {
 
     /// Returns the default binding, which is this process.
     pub(crate) fn own_binding(&self) -> Binding {
-        match self.this_process.get_or_init(process::this_process) {
+        match self.this_process.get_or_init(sys::this_process) {
             Some(process) => Binding::Processes(vec![*process]),
             None => Binding::Unbound,
         }

@@ -1,7 +1,9 @@
 //! Tests that need private client settings.
 
+#[cfg(unix)] // Windows has no `fork`.
 mod fork;
 mod interleavings;
+#[cfg(unix)]
 mod sys;
 
 use std::{sync::Arc, time::Duration};

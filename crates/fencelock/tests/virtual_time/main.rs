@@ -4,9 +4,11 @@
 #![allow(clippy::unwrap_used)]
 
 mod loss;
+#[cfg(unix)] // The testkit starts no servers on Windows.
 mod no_runtime;
 mod outage;
 mod paused;
 mod primitives;
+#[cfg(unix)] // The testkit starts no servers on Windows.
 mod real_stores;
 mod runtimes;

@@ -24,6 +24,7 @@ use fencelock_store::{
 use tokio_postgres::config::ChannelBinding;
 
 use self::{parameters::Parameters, tls::Tls};
+use crate::sys;
 
 const DEFAULT_PORT: u16 = 5432;
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,7 +82,7 @@ pub(crate) struct Tcp {
 impl Config {
     /// Parses `url`, and takes what it omits from this process's environment.
     pub(crate) fn parse(url: &str) -> Result<Self, StoreError> {
-        Self::parse_in(url, |name| env::var_os(name), env::home_dir().as_deref())
+        Self::parse_in(url, |name| env::var_os(name), sys::home().as_deref())
     }
 
     fn parse_in(
@@ -123,9 +124,12 @@ impl Config {
         let discovery = connect_timeout.saturating_mul(timed_hosts).min(DISCOVERY_MAX);
 
         let notify_hosts = notify_hosts(&given, &hosts)?;
+        refuse_unsupported_sockets(&given, "host", &hosts)?;
+        refuse_unsupported_sockets(&given, "notify_host", notify_hosts.as_deref().unwrap_or(&[]))?;
+
         let passfile = match text("passfile") {
             Some(path) => Some(PathBuf::from(path)),
-            None => home.map(|home| home.join(".pgpass")),
+            None => home.map(|home| home.join(sys::PASSFILE)),
         };
         let channel_binding = given.choice("channel_binding", &bindings)?;
         let tls = Tls::new(&given, home)?;
@@ -185,7 +189,7 @@ impl fmt::Display for Config {
 impl Host {
     /// Returns the path of the Unix socket, unless the host is reached over TCP.
     pub(crate) fn socket(&self) -> Option<PathBuf> {
-        if self.address.is_some() || !self.name.starts_with('/') {
+        if self.address.is_some() || !Path::new(&self.name).has_root() {
             return None;
         }
         Some(Path::new(&self.name).join(format!(".s.PGSQL.{}", self.port)))
@@ -265,7 +269,7 @@ fn parse_host(
     }
 
     let name = match (name, address) {
-        ("", "") => default_socket_directory(),
+        ("", "") => sys::DEFAULT_HOST,
         ("", address) => address,
         (name, _) => name,
     };
@@ -302,9 +306,18 @@ fn notify_hosts(given: &Parameters, hosts: &[Host]) -> Result<Option<Vec<Host>>,
     Ok(Some(hosts))
 }
 
-/// libpq's default is fixed when it is built: Linux distributions use the first, and others `/tmp`.
-fn default_socket_directory() -> &'static str {
-    if cfg!(target_os = "linux") { "/var/run/postgresql" } else { "/tmp" }
+fn refuse_unsupported_sockets(
+    given: &Parameters,
+    name: &str,
+    hosts: &[Host],
+) -> Result<(), StoreError> {
+    if sys::HAS_UNIX_SOCKETS || hosts.iter().all(|host| host.socket().is_none()) {
+        return Ok(());
+    }
+
+    let why =
+        "names a Unix socket, which is not supported on Windows; use a host such as localhost";
+    Err(given.error(name, why))
 }
 
 pub(crate) fn invalid(message: impl Into<Cow<'static, str>>) -> StoreError {

@@ -1,23 +1,21 @@
-//! Looks a password up in libpq's password file, by default `~/.pgpass`.
+//! Looks a password up in libpq's password file, such as `~/.pgpass`.
 
 use std::{
     fs::{self, File},
     io::{self, Read},
-    os::unix::fs::PermissionsExt,
     path::Path,
 };
 
-use super::{Config, Host, default_socket_directory};
+use super::{Config, Host};
+use crate::sys;
 
 /// A larger file is not a password file.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// The permission bits of everyone but the owner.
-const GROUP_OR_OTHERS: u32 = 0o077;
 
 /// Returns the password of the first matching line, or why an existing file was ignored.
 pub(crate) fn find(config: &Config, host: &Host, user: &str) -> Result<Option<Vec<u8>>, String> {
     let Some(path) = &config.passfile else { return Ok(None) };
-    let name = if host.name == default_socket_directory() { "localhost" } else { &host.name };
+    let name = if host.name == sys::DEFAULT_HOST { "localhost" } else { &host.name };
 
     match read(path) {
         Ok(text) => Ok(search(&text, [name, &host.port.to_string(), &config.database, user])),
@@ -32,7 +30,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         return Err(io::Error::other("it is not a regular file of at most 4 MiB"));
     }
-    if metadata.permissions().mode() & GROUP_OR_OTHERS != 0 {
+    if sys::admits_other_users(&metadata) {
         return Err(io::Error::other("other users have access to it; run `chmod 600` on it"));
     }
 

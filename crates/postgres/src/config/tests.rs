@@ -17,8 +17,6 @@ fn urls_select_hosts_ports_and_database() {
         ("postgres://me@h", "h:5432/me"),
         ("POSTGRESQL://me:pw@h:1/db", "h:1/db"),
         ("postgres://a:1,b,[::1]:3,[::2]/db", "a:1,b:5432,[::1]:3,[::2]:5432/db"),
-        ("postgres://%2Frun%2Fpg:7/db", "%2Frun%2Fpg:7/db"),
-        ("postgres:///db?host=/run/pg,b&port=7", "%2Frun%2Fpg:7,b:7/db"),
         ("postgres://h:1/db?host=other&dbname=a+b%20c", "other:1/a+b c"),
         ("postgres:///db?hostaddr=10.0.0.1", "10.0.0.1:5432/db"),
         ("postgres://h/db?schema=My%20locks", "h:5432/db?schema=My locks"),
@@ -28,13 +26,50 @@ fn urls_select_hosts_ports_and_database() {
 }
 
 #[test]
+#[cfg(unix)]
+fn folder_selects_a_socket() {
+    for (url, shown) in [
+        ("postgres://%2Frun%2Fpg:7/db", "%2Frun%2Fpg:7/db"),
+        ("postgres:///db?host=/run/pg,b&port=7", "%2Frun%2Fpg:7,b:7/db"),
+    ] {
+        assert_eq!(valid(url, &[]).to_string(), format!("postgres://{shown}"));
+    }
+}
+
+#[test]
+#[cfg(windows)]
+fn folder_is_refused_on_windows() {
+    for query in ["host=/run/pg", "host=b,/run/pg", r"host=C:\pg", "notify_host=/run/pg"] {
+        let error = parse(&format!("postgres:///db?{query}"), &[]).expect_err(query);
+
+        assert!(error.to_string().contains("use a host such as localhost"), "{query}: {error}");
+    }
+}
+
+#[test]
+#[cfg(unix)]
+fn default_host_and_password_file_are_those_of_libpq() {
+    let config = valid("postgres://", &[]);
+
+    let socket = Path::new(sys::DEFAULT_HOST).join(".s.PGSQL.5432");
+    assert_eq!(config.hosts[0].socket(), Some(socket));
+    assert_eq!(config.passfile, Some("/home/me/.pgpass".into()));
+}
+
+#[test]
+#[cfg(windows)]
+fn default_host_and_password_file_are_those_of_libpq() {
+    let config = valid("postgres://", &[]);
+
+    assert_eq!(config.hosts[0].to_string(), "localhost:5432");
+    assert_eq!(config.passfile, Some("/home/me/postgresql/pgpass.conf".into()));
+}
+
+#[test]
 fn defaults_are_those_of_libpq() {
     let config = valid("postgres://", &[]);
-    let socket = Path::new(default_socket_directory()).join(".s.PGSQL.5432");
-    assert_eq!(config.hosts[0].socket(), Some(socket));
     assert_eq!(Some(&config.user), whoami::username().ok().as_ref());
     assert_eq!(config.database, config.user);
-    assert_eq!(config.passfile, Some("/home/me/.pgpass".into()));
     assert_eq!((config.tls.mode(), config.schema()), (Mode::Prefer, None));
 }
 

@@ -9,6 +9,7 @@ use std::{
 use fencelock_store::StoreError;
 
 use super::{invalid, parameters::Parameters};
+use crate::sys;
 
 /// The `sslmode`, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +32,7 @@ pub(crate) enum Version {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Pem {
     File(PathBuf),
-    /// A file in `~/.postgresql`, which is used only if it exists.
+    /// A file in libpq's default folder, which is used only if it exists.
     Default(PathBuf),
     Memory(Arc<[u8]>),
 }
@@ -60,7 +61,7 @@ impl Tls {
     pub(super) fn new(given: &Parameters, home: Option<&Path>) -> Result<Self, StoreError> {
         let file = |name: &str, default: &str| match given.text(name) {
             Some(path) => Some(Pem::File(path.into())),
-            None => home.map(|home| Pem::Default(home.join(".postgresql").join(default))),
+            None => home.map(|home| Pem::Default(home.join(sys::TLS_FOLDER).join(default))),
         };
         let modes = [
             ("disable", Mode::Disable),

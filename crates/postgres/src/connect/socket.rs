@@ -18,7 +18,7 @@ use rustix::net::sockopt;
 
 use crate::{
     config::{Config, Host, Tcp},
-    error,
+    error, sys,
 };
 
 /// A lookup may outlast `connect_timeout`, so that the next attempt can use its result.
@@ -48,8 +48,7 @@ impl Resolver {
 
         let target = (host.name.clone(), host.port);
         Self::Dns(Lookup::new(DNS_TIMEOUT, move || {
-            let _delay = fork::delay_for_lookup();
-            let found = target.to_socket_addrs().map(|found| found.map(Address::Tcp).collect());
+            let found = look_up(&target);
             Box::pin(async { found.map_err(|error| error.to_string()) })
         }))
     }
@@ -69,21 +68,21 @@ impl Resolver {
     }
 }
 
+fn look_up(target: &(String, u16)) -> io::Result<Vec<Address>> {
+    let _delay = fork::delay_for_lookup();
+    let found = target.to_socket_addrs()?.collect();
+    Ok(sys::in_connection_order(found).into_iter().map(Address::Tcp).collect())
+}
+
 pub(super) async fn tcp(address: SocketAddr, options: Tcp) -> io::Result<CloseOnFork<TcpStream>> {
     let stream = fork::connect_tcp(address).await?;
     stream.set_nodelay(true)?;
 
-    if options.keepalives {
-        rt::keep_alive(&stream)?;
-        if let Some(idle) = options.idle {
-            sockopt::set_tcp_keepidle(&*stream, idle)?;
-        }
-        if let Some(interval) = options.interval {
-            sockopt::set_tcp_keepintvl(&*stream, interval)?;
-        }
-        if let Some(count) = options.count {
-            sockopt::set_tcp_keepcnt(&*stream, count)?;
-        }
+    if options.keepalives
+        && let Err(error) = keep_alive(&stream, options)
+        && sys::HAS_KEEPALIVE_OPTIONS
+    {
+        return Err(error);
     }
 
     #[cfg(target_os = "linux")]
@@ -92,4 +91,19 @@ pub(super) async fn tcp(address: SocketAddr, options: Tcp) -> io::Result<CloseOn
     }
 
     Ok(stream)
+}
+
+fn keep_alive(stream: &TcpStream, options: Tcp) -> io::Result<()> {
+    rt::keep_alive(stream)?;
+
+    if let Some(idle) = options.idle {
+        sockopt::set_tcp_keepidle(stream, idle)?;
+    }
+    if let Some(interval) = options.interval {
+        sockopt::set_tcp_keepintvl(stream, interval)?;
+    }
+    if let Some(count) = options.count {
+        sockopt::set_tcp_keepcnt(stream, count)?;
+    }
+    Ok(())
 }

@@ -26,7 +26,10 @@ use x509_cert::{
     ext::pkix::SubjectAltName,
 };
 
-use crate::config::tls::{Mode, Pem, Roots, Tls, Version};
+use crate::{
+    config::tls::{Mode, Pem, Roots, Tls, Version},
+    sys,
+};
 
 /// Far larger than any CA bundle, so a bigger file is the wrong one.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -162,9 +165,11 @@ impl Verifier {
         };
         let Some(roots) = roots else {
             if mode >= Mode::VerifyCa {
-                return Err("~/.postgresql/root.crt does not exist; set sslrootcert to the file \
-                            of the server's certificate authority, or to `system`"
-                    .into());
+                return Err(format!(
+                    "{} does not exist; set sslrootcert to the file of the server's certificate \
+                     authority, or to `system`",
+                    sys::SHOWN_ROOT_CERTIFICATE
+                ));
             }
             return Ok(Self { chain: None, roots: Vec::new(), mode, algorithms });
         };

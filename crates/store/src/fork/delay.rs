@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use super::sys;
+use super::register_handlers;
 use crate::rt;
 
 /// The longest wait of a fork at a gate, and of a thread for a fork to finish.
@@ -47,7 +47,7 @@ impl Gate {
     const FORKING: u64 = 1 << 48;
 
     fn enter(&'static self) -> Delay {
-        sys::register_handlers();
+        register_handlers();
         self.add_when(1, |state, waited| match state {
             ..Self::WAITING => true,
             Self::WAITING..Self::FORKING => waited >= PRIORITY,

@@ -10,7 +10,6 @@ use std::{
     io,
     net::SocketAddr,
     ops::{Deref, DerefMut},
-    os::fd::{AsFd, AsRawFd as _, RawFd},
     path::Path,
     pin::Pin,
     sync::{
@@ -20,14 +19,15 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use super::{PerProcess, delay, sys};
+use super::{PerProcess, delay};
 use crate::rt::{
     self, IgnorePoison,
-    net::{AsyncRead, AsyncWrite, ReadBuf, TcpSocket, TcpStream, UnixSocket, UnixStream},
+    net::{AsyncRead, AsyncWrite, ReadBuf, TcpSocket, TcpStream, UnixStream},
+    sys::{self, AsDescriptor, Descriptor},
 };
 
 /// Changed only during a [`delay`], together with the opening or closing of the descriptor.
-static OPEN: PerProcess<Mutex<BTreeSet<RawFd>>> = PerProcess::new();
+static OPEN: PerProcess<Mutex<BTreeSet<Descriptor>>> = PerProcess::new();
 /// The process that forked most recently.
 static PARENT: AtomicU32 = AtomicU32::new(0);
 
@@ -38,7 +38,7 @@ pub struct CloseOnFork<T>(Option<(Entry, T)>);
 /// A descriptor's membership of [`OPEN`].
 #[derive(Debug)]
 struct Entry {
-    descriptor: RawFd,
+    descriptor: Descriptor,
     process: u32,
 }
 
@@ -50,11 +50,11 @@ impl<T> CloseOnFork<T> {
     /// Returns the error of `open`.
     pub fn open<E>(open: impl FnOnce() -> Result<T, E>) -> Result<Self, E>
     where
-        T: AsFd,
+        T: AsDescriptor,
     {
         let _delay = delay();
         let value = open()?;
-        let descriptor = value.as_fd().as_raw_fd();
+        let descriptor = sys::descriptor(&value);
         descriptors().insert(descriptor);
 
         let entry = Entry { descriptor, process: rt::process_id() };
@@ -166,10 +166,10 @@ pub async fn connect_tcp(address: SocketAddr) -> io::Result<CloseOnFork<TcpStrea
 ///
 /// # Errors
 ///
-/// Fails as [`UnixStream::connect`] does.
+/// Fails as [`UnixStream::connect`] does, and always on Windows.
 pub async fn connect_unix(path: &Path) -> io::Result<CloseOnFork<UnixStream>> {
-    let socket = CloseOnFork::open(UnixSocket::new_stream)?;
-    connect(socket, |socket| socket.connect(path)).await
+    let socket = CloseOnFork::open(sys::unix_socket)?;
+    connect(socket, |socket| sys::connect_unix(socket, path)).await
 }
 
 async fn connect<S, T, F: Future<Output = io::Result<T>>>(
@@ -188,7 +188,7 @@ async fn connect<S, T, F: Future<Output = io::Result<T>>>(
     .await
 }
 
-fn descriptors() -> MutexGuard<'static, BTreeSet<RawFd>> {
+fn descriptors() -> MutexGuard<'static, BTreeSet<Descriptor>> {
     OPEN.get().lock().ignore_poison()
 }
 

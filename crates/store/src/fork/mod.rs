@@ -14,7 +14,6 @@
 mod delay;
 mod descriptors;
 mod statics;
-mod sys;
 
 pub(crate) use self::delay::{delay_for_authorities, delay_for_pool};
 pub use self::{
@@ -25,6 +24,11 @@ pub use self::{
     descriptors::{CloseOnFork, connect_tcp, connect_unix},
     statics::{Lazy, PerProcess},
 };
+use crate::rt::sys;
+
+fn register_handlers() {
+    sys::at_fork(before_fork, in_parent, in_child);
+}
 
 extern "C" fn before_fork() {
     delay::close_gates();

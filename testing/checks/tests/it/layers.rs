@@ -10,6 +10,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "redis",
         &[
+            "sys",
             "error",
             "notice",
             "eviction",
@@ -30,6 +31,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "fencelock",
         &[
             "types",
+            "sys",
             "telemetry",
             "fenced",
             "lease",
@@ -70,6 +72,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "postgres",
         &[
+            "sys",
             "config",
             "error",
             "connect",

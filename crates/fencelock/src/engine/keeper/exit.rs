@@ -18,8 +18,11 @@ use fencelock_store::{
     rt::{self, IgnorePoison},
 };
 
-use super::{Keeper, sys};
-use crate::engine::context::{Context, Settings};
+use super::Keeper;
+use crate::{
+    engine::context::{Context, Settings},
+    sys,
+};
 
 /// The keeper may first need a connection of its own, with discovery, TLS and script loading.
 const ROUND_TRIPS: u32 = 16;
@@ -43,7 +46,7 @@ pub(super) fn register(context: &Arc<Context>) {
         let _delay = fork::delay();
         if !HAS_HOOK.swap(true, Ordering::Relaxed) {
             // Without the hook, a release that is pending at exit is left to the TTL.
-            let _registered = sys::at_exit(wait_for_releases);
+            let _registered = sys::at_exit(Keeper::wait_at_exit);
         }
     }
 
@@ -55,8 +58,18 @@ pub(super) fn register(context: &Arc<Context>) {
     contexts.push(Arc::downgrade(context));
 }
 
+impl Keeper {
+    /// Waits for the pending releases of every client, if their keepers can still send them.
+    pub(crate) extern "C" fn wait_at_exit() {
+        // A thread that was killed may hold any of the locks that the wait needs.
+        if !sys::other_threads_are_gone() {
+            wait_for_releases();
+        }
+    }
+}
+
 /// The exiting thread's thread-locals are already destroyed, so this must not log or use a runtime.
-extern "C" fn wait_for_releases() {
+fn wait_for_releases() {
     let contexts: Vec<_> = clients().iter().filter_map(Weak::upgrade).collect();
     let start = rt::monotonic_now();
     let mut waits: Vec<_> = contexts.iter().map(|context| Wait::begin(context, start)).collect();

@@ -27,7 +27,6 @@ mod precedence;
 mod renewals;
 mod shutdown;
 mod slab;
-mod sys;
 mod thread;
 mod timers;
 mod work;

@@ -60,7 +60,7 @@ impl Tls {
     /// Parses the TLS parameters of a URL.
     pub(crate) fn named<'u>(setting: impl Fn(&str) -> Option<&'u str>) -> Result<Self, StoreError> {
         let path = |key: &str| match setting(key) {
-            Some(path) if !path.starts_with('/') => {
+            Some(path) if !std::path::Path::new(path).is_absolute() => {
                 Err(config(format!("{key} in the Redis URL must be an absolute path")))
             }
             path => Ok(path.map(Pem::from)),
