@@ -12,7 +12,7 @@
 //!   The import initialises PyO3's statics, which a fork could interrupt; see `statics`.
 //! - **A caller's thread-locals may have been destroyed.** Its futures are then polled, and its
 //!   values dropped, on the runtime's thread. Other code must do without them; see `caller`.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod blocks;
 mod caller;
@@ -31,6 +31,7 @@ mod operation;
 mod options;
 mod package;
 mod password;
+mod platform;
 mod process;
 mod settings;
 mod site;
@@ -61,5 +62,5 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(exit::prepare_exit, module)?)?;
 
     log::subscribe();
-    Ok(())
+    platform::release_at_exit(module.py())
 }

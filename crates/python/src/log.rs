@@ -7,7 +7,6 @@ use std::{
     fmt::{self, Write as _},
     io::Write as _,
     net::Shutdown,
-    os::{fd::AsRawFd as _, unix::net::UnixStream},
     sync::{
         Mutex, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -20,6 +19,7 @@ use tracing::{Event, Level, Metadata, Subscriber, field::Field, level_filters::L
 use crate::{
     exit,
     package::Package,
+    platform::{self, Socket},
     process::{Process, locked},
 };
 
@@ -31,7 +31,7 @@ pub(crate) struct Log {
     warnings: Mutex<VecDeque<String>>,
     dropped: AtomicUsize,
     /// The reading and writing ends of the socket that announces warnings.
-    wakeup: OnceLock<(UnixStream, UnixStream)>,
+    wakeup: OnceLock<(Socket, Socket)>,
     is_forwarding: AtomicBool,
 }
 
@@ -77,10 +77,10 @@ impl Log {
         }
 
         let start = || {
-            let (reader, writer) = UnixStream::pair()?;
+            let (reader, writer) = platform::socket_pair()?;
             writer.set_nonblocking(true)?;
             let (reader, _) = self.wakeup.get_or_init(|| (reader, writer));
-            Package::get()?.forward_warnings.call1(py, (reader.as_raw_fd(),))
+            Package::get()?.forward_warnings.call1(py, (platform::descriptor(reader),))
         };
 
         let started = exit::guarded(py, start);

@@ -8,10 +8,6 @@
 use std::{
     io::{Read as _, Write as _},
     mem,
-    os::{
-        fd::{AsRawFd as _, RawFd},
-        unix::net::UnixStream,
-    },
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{
@@ -30,6 +26,7 @@ use crate::{
     caller, error, exit, gevent, log,
     package::Package,
     password,
+    platform::{self, Descriptor, Socket},
     process::{Local, Process, locked},
 };
 
@@ -247,8 +244,8 @@ impl Drop for Operation {
 /// The keys of completed operations. The socket is readable while there are any.
 struct Completions {
     keys: Mutex<Vec<usize>>,
-    reader: UnixStream,
-    writer: UnixStream,
+    reader: Socket,
+    writer: Socket,
 }
 
 impl Completions {
@@ -293,17 +290,17 @@ impl Notifiers {
 #[pyclass(frozen, module = "fencelock._native")]
 pub(crate) struct Notifier {
     completions: Local<Arc<Completions>>,
-    descriptor: RawFd,
+    descriptor: Descriptor,
 }
 
 #[pymethods]
 impl Notifier {
     #[new]
     fn new(py: Python<'_>) -> PyResult<Self> {
-        let (reader, writer) = UnixStream::pair()?;
+        let (reader, writer) = platform::socket_pair()?;
         reader.set_nonblocking(true)?;
         writer.set_nonblocking(true)?;
-        let descriptor = reader.as_raw_fd();
+        let descriptor = platform::descriptor(&reader);
 
         let completions = Arc::new(Completions { keys: Mutex::default(), reader, writer });
         let process = Process::current(py);
@@ -311,7 +308,7 @@ impl Notifier {
         Ok(Self { completions: Local::new(process, completions), descriptor })
     }
 
-    fn fileno(&self) -> RawFd {
+    fn fileno(&self) -> Descriptor {
         self.descriptor
     }
 

@@ -27,4 +27,4 @@ def test_fork_waits_for_handlers_before_logging_locks_itself() -> None:
     owners = run_lazily("print_owners_of_fork_hooks").split()
 
     # A fork runs the newest hook first.
-    assert "logging" in owners[: owners.index("fencelock._log")]
+    assert "logging" in owners[: owners.index("fencelock._platform")]

@@ -9,10 +9,9 @@ import sys
 import time
 import traceback
 from contextlib import suppress
-from functools import partial
 from types import BuiltinFunctionType
 
-from . import _native, _password
+from . import _native, _password, _platform
 
 _running: dict[int, _thread.LockType] = {}
 """By process, a lock that the thread holds until it ends."""
@@ -37,11 +36,7 @@ def forward_warnings(descriptor: int) -> None:
 
 def pause_for_forks() -> None:
     """Keeps a child from inheriting a lock that a handler holds, such as that of `sys.stderr`."""
-    os.register_at_fork(
-        before=partial(_logging.acquire, timeout=2),
-        after_in_parent=_logging.release,
-        after_in_child=_logging._at_fork_reinit,  # type: ignore[attr-defined]
-    )
+    _platform.hold_during_forks(_logging, timeout=2)
 
 
 def prepare_exit() -> None:
@@ -53,7 +48,7 @@ def prepare_exit() -> None:
 
 def _run(descriptor: int, running: _thread.LockType) -> None:
     with suppress(OSError):
-        while os.read(descriptor, 4096):
+        while _platform.read(descriptor, 4096):
             _password.serve(is_package_thread=True)
             # A call that caused a warning should log it itself, before it returns.
             time.sleep(0.05)
@@ -74,7 +69,7 @@ def _watch_on_hub(descriptor: int) -> None:
 
     def wake() -> None:
         # A forked child inherits the watcher, and must leave its parent's socket alone.
-        if os.getpid() == pid and os.read(descriptor, 4096):
+        if os.getpid() == pid and _platform.read(descriptor, 4096):
             _password.serve()
             gevent.spawn(_native.flush_warnings)
         else:

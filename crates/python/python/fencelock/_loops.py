@@ -12,6 +12,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from . import _platform
 from ._native import Notifier, Operation
 
 T = TypeVar("T")
@@ -57,7 +58,7 @@ def dispatcher_of(loop: asyncio.AbstractEventLoop) -> Dispatcher:
         dispatcher = Dispatcher()
         # The reader would otherwise keep the first caller's context variables alive.
         descriptor = dispatcher.notifier.fileno()
-        contextvars.Context().run(loop.add_reader, descriptor, dispatcher.dispatch)
+        contextvars.Context().run(_platform.add_reader, loop, descriptor, dispatcher.dispatch)
         _of_loop[loop] = weakref.ref(dispatcher)
     return dispatcher
 
