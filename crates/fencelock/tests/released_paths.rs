@@ -2,6 +2,7 @@
 //!
 //! Many are hidden from the documentation, and `testing/api-check` cannot follow the re-exports of
 //! one crate into another. Never remove a name from this file or switch it to a newer spelling.
+#![cfg(unix)] // No release with these paths built for Windows.
 #![deny(deprecated)]
 #![allow(unused_imports, clippy::unwrap_used)]
 
@@ -48,7 +49,6 @@ mod fenced {
     };
 }
 
-#[cfg(unix)] // `FencedFile` needs Unix.
 mod fenced_file {
     use fencelock::fenced::file::{FencedFile, FileError};
 }

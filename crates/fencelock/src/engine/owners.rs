@@ -84,7 +84,7 @@ impl Owners {
     }
 
     /// Holds the mutex, as another thread may at a fork.
-    #[cfg(test)]
+    #[cfg(all(test, unix))]
     pub(crate) fn locked(&self) -> impl Sized {
         self.waiters()
     }

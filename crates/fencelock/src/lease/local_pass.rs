@@ -114,7 +114,7 @@ impl LocalPass {
     }
 
     /// Holds the mutex, as another thread may at a fork.
-    #[cfg(test)]
+    #[cfg(all(test, unix))]
     pub(crate) fn locked(&self) -> impl Sized {
         self.state()
     }

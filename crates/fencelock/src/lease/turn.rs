@@ -46,7 +46,7 @@ impl LeaseCell {
     }
 
     /// Holds all mutexes of the lease, as other threads may at a fork.
-    #[cfg(test)]
+    #[cfg(all(test, unix))]
     pub(crate) fn locked(&self) -> impl Sized {
         (self.turn.lock().ignore_poison(), self.tracked(), self.local.locked())
     }

@@ -40,7 +40,8 @@ pub(super) fn description(sample: Value) -> String {
 }
 
 fn store(dialect: Dialect) -> RedisStore {
-    let url = "unix:///dev/null/unused".parse().expect("a URL");
+    // Nothing can listen on port 0.
+    let url = "redis://127.0.0.1:0".parse().expect("a URL");
     RedisStore::builder(url).dialect(dialect).prefix("app").build().expect("a store")
 }
 

@@ -20,6 +20,7 @@ use crate::{
     executor::{Executor, acknowledge::Acknowledgement},
     keys::has_stray_characters,
     notice,
+    sys,
     topology::Topology,
 };
 
@@ -244,11 +245,17 @@ impl RedisStoreBuilder {
     ///
     /// Returns a `Config` error if:
     ///
+    /// - the URL names a Unix socket on Windows;
     /// - the prefix or fence key is invalid;
     /// - a restart guard is used with a non-native dialect, which has no marker;
     /// - an uptime-based restart guard is used with Sentinel, where it would miss a failover;
     /// - certificates are configured without TLS, or their files are unusable.
     pub fn build(mut self) -> Result<RedisStore, StoreError> {
+        if matches!(self.url.endpoint, Endpoint::Unix(_)) && !sys::HAS_UNIX_SOCKETS {
+            let what = "Unix sockets are not supported on Windows; use redis://HOST:PORT/";
+            return Err(config_error(what.into()));
+        }
+
         self.url.provider = self.url.provider.map(CredentialsProvider::for_store);
         let ops = self.dialect.ops();
         let keys = ops.keys(self.prefix.as_deref()).map_err(config_error)?;

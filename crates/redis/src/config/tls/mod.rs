@@ -13,7 +13,7 @@ mod no_verify;
 mod pem;
 mod pinned;
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, path::Path, sync::Arc};
 
 use fencelock_store::{Outcome, StoreError, StoreErrorKind, authorities};
 use rustls::{
@@ -60,7 +60,7 @@ impl Tls {
     /// Parses the TLS parameters of a URL.
     pub(crate) fn named<'u>(setting: impl Fn(&str) -> Option<&'u str>) -> Result<Self, StoreError> {
         let path = |key: &str| match setting(key) {
-            Some(path) if !std::path::Path::new(path).is_absolute() => {
+            Some(path) if !Path::new(path).has_root() => {
                 Err(config(format!("{key} in the Redis URL must be an absolute path")))
             }
             path => Ok(path.map(Pem::from)),

@@ -48,16 +48,31 @@ mod tests {
     use super::*;
     use crate::config::url::RedisUrl;
 
+    fn read(text: &str) -> RedisUrl {
+        text.parse().expect(text)
+    }
+
+    fn convert(info: &ConnectionInfo) -> RedisUrl {
+        read(&url_from_connection_info(info).expect("supported"))
+    }
+
     #[test]
     fn address_database_and_credentials_are_kept() {
-        let read = |text: &str| text.parse::<RedisUrl>().expect(text);
-        let convert = |info| read(&url_from_connection_info(&info).expect("supported"));
-        for url in ["redis://h", "redis://u:p%26%40@[::1]:7/3", "unix:///a/b%20c?db=2&pass=p"] {
-            assert_eq!(convert(url.parse().expect(url)), read(url));
+        for url in ["redis://h", "redis://u:p%26%40@[::1]:7/3"] {
+            assert_eq!(convert(&url.parse().expect(url)), read(url));
         }
+
         let tls =
             ConnectionAddr::TcpTls { host: "h".into(), port: 1, insecure: false, tls_params: None };
         let info: ConnectionInfo = "redis://h".parse().expect("a URL");
-        assert_eq!(convert(info.set_addr(tls)), read("rediss://h:1"));
+        assert_eq!(convert(&info.set_addr(tls)), read("rediss://h:1"));
+    }
+
+    #[test]
+    #[cfg(unix)] // On Windows, redis-rs refuses this URL.
+    fn socket_is_kept() {
+        let url = "unix:///a/b%20c?db=2&pass=p";
+
+        assert_eq!(convert(&url.parse().expect(url)), read(url));
     }
 }
