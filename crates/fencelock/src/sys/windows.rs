@@ -16,10 +16,10 @@ use std::{
 use fencelock_core::ProcessId;
 use fencelock_store::fork;
 use windows_sys::Win32::{
-    Foundation::STILL_ACTIVE,
+    Foundation::{STILL_ACTIVE, WAIT_TIMEOUT},
     System::{
         SystemInformation::{ComputerNamePhysicalDnsHostname, GetComputerNameExW},
-        Threading::GetExitCodeThread,
+        Threading::{GetExitCodeThread, WaitForSingleObject},
     },
 };
 
@@ -63,11 +63,18 @@ pub(crate) fn at_exit(hook: extern "C" fn()) -> bool {
 /// Returns `true` once the exit has killed the other threads. This takes no lock.
 pub(crate) fn other_threads_are_gone() -> bool {
     let Some(witness) = WITNESS.get() else { return false };
-    let mut code = 0;
+    let thread = witness.as_raw_handle();
 
-    // SAFETY: the static keeps the handle open, and the call writes one integer.
-    let status = unsafe { GetExitCodeThread(witness.as_raw_handle(), &raw mut code) };
-    status == 0 || code != STILL_ACTIVE.cast_unsigned()
+    // SAFETY: the static keeps the handle open.
+    let is_signalled = unsafe { WaitForSingleObject(thread, 0) } != WAIT_TIMEOUT;
+
+    // Windows promises the signal by now. The exit code does not depend on when an emulator sends it.
+    let mut code = 0;
+    // SAFETY: the handle is open, and the call writes one integer.
+    let is_read = unsafe { GetExitCodeThread(thread, &raw mut code) } != 0;
+    let has_exit_code = is_read && code != STILL_ACTIVE.cast_unsigned();
+
+    is_signalled || has_exit_code
 }
 
 /// Only the SQLite store can observe processes.

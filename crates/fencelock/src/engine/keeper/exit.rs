@@ -1,7 +1,9 @@
 //! Delays the exit of the process until the keepers have sent their pending releases.
 //!
 //! A guard that is dropped as `main` returns only queues its release, and a client in a static is
-//! never dropped. The keeper thread still runs during exit handlers, so one of them waits for it.
+//! never dropped. The keeper thread still runs during exit handlers, so one of them waits for it. On
+//! Windows, it may have been killed by then, as `sys` explains.
+//!
 //! Locks whose guards still exist are not released, because their work may be running.
 
 use std::{
