@@ -1,7 +1,8 @@
 # This workflow has never run. It has only been checked with actionlint, and the tests have never run on
-# macOS or on ARM hardware. The steps are defined in .ci/run and testing/nightly, so that each job can be repeated locally.
+# macOS, on Windows or on ARM hardware. The steps are defined in .ci/run, testing/nightly and testing/windows, so that
+# each job can be repeated locally.
 #
-# According to the lists in actions/runner-images, all three images have rustup and a C compiler, and both Ubuntu images have
+# According to the lists in actions/runner-images, all four images have rustup and a C compiler, and both Ubuntu images have
 # Java 17, Maven, Node 22, Python 3.12, PHP and ShellCheck. testing/install adds the servers and the smaller tools.
 # The ARM image lacks conda, which only `variants` and `minimum_rust` need.
 name: CI
@@ -75,6 +76,31 @@ jobs:
         run: |
           cargo run --locked -- run hello -- echo held
           .ci/run "$GROUP"
+
+  windows:
+    name: serverless on windows-2025
+    runs-on: windows-2025
+    timeout-minutes: 60
+    env:
+      CARGO_BUILD_TARGET: x86_64-pc-windows-msvc
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      # The image's default Python may be older than the module's minimum.
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.10"
+      - run: cargo build --locked --package fencelock --all-features
+      - run: cargo build --locked --package fencelock-python
+      - run: testing/windows rust
 
   dependencies:
     name: licences, advisories and the minimum Rust
