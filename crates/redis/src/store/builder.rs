@@ -19,8 +19,7 @@ use crate::{
     dialects::Dialect,
     executor::{Executor, acknowledge::Acknowledgement},
     keys::has_stray_characters,
-    notice,
-    sys,
+    notice, sys,
     topology::Topology,
 };
 

@@ -1,6 +1,11 @@
 //! Tests the manual and system clocks.
 
-use std::{pin::pin, time::Duration};
+use std::{
+    pin::pin,
+    sync::{Arc, mpsc},
+    task::{Context, Wake, Waker},
+    time::Duration,
+};
 
 use fencelock_store::{Clock, ManualClock, core::Moment, rt};
 
@@ -76,4 +81,26 @@ fn system_clocks_are_monotonic() {
             last = now;
         }
     }
+}
+
+struct Bell(mpsc::Sender<()>);
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        let _ended = self.0.send(());
+    }
+}
+
+/// Timers stop while the system sleeps, so only this lets the keeper notice a lease's end soon after.
+#[test]
+fn long_sleep_wakes_early_to_read_the_clock() {
+    let clock = Clock::Boottime;
+    let mut sleep = pin!(clock.sleep_until(clock.now().saturating_add(SECOND * 3_600)));
+    let (bell, rung) = mpsc::channel();
+    let waker = Waker::from(Arc::new(Bell(bell)));
+
+    let first_poll = sleep.as_mut().poll(&mut Context::from_waker(&waker));
+
+    assert!(first_poll.is_pending());
+    rung.recv_timeout(SECOND * 30).expect("the sleep wakes its task");
 }
