@@ -48,7 +48,7 @@ def prepare_exit() -> None:
 
 def _run(descriptor: int, running: _thread.LockType) -> None:
     with suppress(OSError):
-        while _platform.read(descriptor, 4096):
+        while _platform.read_wakeups(descriptor):
             _password.serve(is_package_thread=True)
             # A call that caused a warning should log it itself, before it returns.
             time.sleep(0.05)
@@ -65,11 +65,11 @@ def _watch_on_hub(descriptor: int) -> None:
     import gevent
 
     pid = os.getpid()
-    watcher = gevent.get_hub().loop.io(descriptor, 1, ref=False)
+    watcher = _platform.background_watcher(gevent.get_hub(), descriptor)
 
     def wake() -> None:
         # A forked child inherits the watcher, and must leave its parent's socket alone.
-        if os.getpid() == pid and _platform.read(descriptor, 4096):
+        if os.getpid() == pid and _platform.read_wakeups(descriptor, was_reported=True):
             _password.serve()
             gevent.spawn(_native.flush_warnings)
         else:

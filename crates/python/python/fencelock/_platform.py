@@ -5,19 +5,27 @@ import asyncio
 import sys
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 if sys.platform != "win32":
     import os
 
-    def read(descriptor: int, size: int) -> bytes:
-        """Waits for bytes from a socket. Returns none if its other end is closed."""
-        return os.read(descriptor, size)
+    def read_wakeups(descriptor: int, *, was_reported: bool = False) -> bool:
+        """Empties a socket, and returns `False` if its other end is closed.
+
+        This waits for a wakeup, unless an event loop has reported one.
+        """
+        return bool(os.read(descriptor, 4096))
 
     def add_reader(
         loop: asyncio.AbstractEventLoop, descriptor: int, callback: Callable[[], None]
     ) -> None:
         """Calls `callback` whenever bytes arrive, and keeps it alive until the loop closes."""
         loop.add_reader(descriptor, callback)
+
+    def background_watcher(hub: Any, descriptor: int) -> Any:  # noqa: ANN401
+        """Returns a gevent watcher for arriving bytes that does not keep the hub running."""
+        return hub.loop.io(descriptor, 1, ref=False)
 
     def hold_during_forks(lock: _thread.RLock, timeout: float) -> None:
         """Makes each fork wait for the lock, and leaves it free in the child."""
@@ -32,17 +40,23 @@ else:
     import socket
     import threading
     from collections.abc import Coroutine
-    from contextlib import closing
-    from typing import Any
+    from contextlib import closing, suppress
 
-    _SIGNAL_INTERVAL = 0.1
-    """How often a selector loop looks for Ctrl-C, as a waiting thread does."""
+    _POLL_INTERVAL = 0.1
+    """How often the main thread's loop wakes. A waiting thread looks for Ctrl-C as often."""
 
-    def read(descriptor: int, size: int) -> bytes:
+    def read_wakeups(descriptor: int, *, was_reported: bool = False) -> bool:
         # `os.read` takes no socket here, and gevent may have replaced `socket.socket`.
-        with closing(_socket.socket(fileno=_socket.dup(descriptor))) as reader:
-            reader.setblocking(True)  # The program may have set a default timeout.
-            return reader.recv(size)
+        reader = _socket.socket(fileno=_socket.dup(descriptor))
+        with closing(reader), suppress(BlockingIOError):
+            # gevent can report one arrival twice, and waiting would then stop its hub.
+            reader.setblocking(not was_reported)
+
+            # Each wakeup is a datagram, so take them all, as one read of a stream would.
+            while reader.recv(64):
+                reader.setblocking(False)
+            return False
+        return True
 
     def add_reader(
         loop: asyncio.AbstractEventLoop, descriptor: int, callback: Callable[[], None]
@@ -51,17 +65,30 @@ else:
             loop.add_reader(descriptor, callback)
         except NotImplementedError:
             _Receiver(loop, descriptor, callback).receive()
-            return
 
         if threading.current_thread() is threading.main_thread():
-            _wake_for_signals(loop)
+            loop.call_later(_POLL_INTERVAL, _poll, loop, callback)
+
+    def background_watcher(hub: Any, descriptor: int) -> Any:  # noqa: ANN401
+        watcher = hub.loop.io(descriptor, 1, ref=False)
+
+        # gevent uses libuv here, where it ignores `ref` and returns a proxy of the real watcher.
+        # `gevent.wait()` would then never return.
+        real_watcher = getattr(watcher, "_watcher_ref", watcher)
+        real_watcher.ref = False
+        return watcher
 
     def hold_during_forks(lock: _thread.RLock, timeout: float) -> None:
         """Does nothing, because Windows cannot fork."""
 
-    def _wake_for_signals(loop: asyncio.AbstractEventLoop) -> None:
-        """Ctrl-C does not interrupt `select`, so its handler runs only when the loop next wakes."""
-        loop.call_later(_SIGNAL_INTERVAL, _wake_for_signals, loop)
+    def _poll(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) -> None:
+        """Keeps Ctrl-C and the clean-up after it working.
+
+        Ctrl-C does not interrupt `select`, so its handler runs only when the loop next wakes. In a
+        proactor loop, it can instead interrupt the `_Receiver` between two receives, and end it.
+        """
+        loop.call_later(_POLL_INTERVAL, _poll, loop, callback)
+        callback()
 
     class _BorrowedSocket(socket.socket):
         """A socket that the native module will close.
@@ -95,10 +122,8 @@ else:
         def _advance(self, receiving: Coroutine[Any, None, bytes]) -> None:
             try:
                 awaited = receiving.send(None)
-            except StopIteration as finished:
-                is_open = finished.value != b""
-                if is_open:
-                    self._loop.call_soon(self._notify)
+            except StopIteration:
+                self._loop.call_soon(self._notify)
             else:
                 awaited.add_done_callback(lambda _: self._advance(receiving))
 

@@ -4,22 +4,15 @@ mod loopback;
 mod sys;
 
 use std::{
-    net::TcpStream,
-    os::windows::io::{AsRawSocket as _, RawSocket},
+    os::windows::io::RawSocket,
     sync::atomic::{AtomicBool, Ordering},
 };
 
 use pyo3::prelude::*;
 
-pub(crate) use self::loopback::socket_pair;
+pub(crate) use self::loopback::{Socket, descriptor, socket_pair};
 
-pub(crate) type Socket = TcpStream;
 pub(crate) type Descriptor = RawSocket;
-
-/// Returns the number by which Python knows the socket.
-pub(crate) fn descriptor(socket: &Socket) -> Descriptor {
-    socket.as_raw_socket()
-}
 
 /// Makes the interpreter wait for pending releases as the last step of its finalisation.
 ///

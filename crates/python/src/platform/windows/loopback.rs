@@ -1,109 +1,75 @@
-//! Connects two sockets over the loopback interface, because Windows has no `socketpair`.
+//! Joins two sockets over the loopback interface, because Windows has no `socketpair`.
 //!
-//! Any local process can connect to the listener during the moment that it exists.
+//! They use UDP. Windows can close an idle TCP connection while the machine sleeps, even on
+//! loopback, and a task would then not be told that the same sleep has cost it its lock.
 
 use std::{
-    io::{self, ErrorKind},
-    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
-    thread,
-    time::{Duration, Instant},
+    io::{self, ErrorKind, Read, Write},
+    net::{Ipv4Addr, Shutdown, UdpSocket},
+    os::windows::io::{AsRawSocket as _, RawSocket},
 };
 
-/// How long to wait for a connection that a firewall or a proxy may have diverted.
-const ACCEPT_LIMIT: Duration = Duration::from_secs(10);
-const ACCEPT_INTERVAL: Duration = Duration::from_micros(100);
+/// One end of a pair, with the methods of a `UnixStream` that the binding uses.
+pub(crate) struct Socket(UdpSocket);
 
 /// Returns the reading and writing ends of a connection. Both block.
-pub(crate) fn socket_pair() -> io::Result<(TcpStream, TcpStream)> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    connect_through(&listener)
+pub(crate) fn socket_pair() -> io::Result<(Socket, Socket)> {
+    let reader = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let writer = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+
+    // From now on, the system discards datagrams from any other address.
+    reader.connect(writer.local_addr()?)?;
+    writer.connect(reader.local_addr()?)?;
+
+    discard_received(&reader)?;
+    Ok((Socket(reader), Socket(writer)))
 }
 
-fn connect_through(listener: &TcpListener) -> io::Result<(TcpStream, TcpStream)> {
-    let writer = TcpStream::connect(listener.local_addr()?)?;
-    // A wakeup is one byte, which must not wait for the acknowledgement of the one before.
-    writer.set_nodelay(true)?;
+/// Discards what other programs have sent before the socket was connected.
+fn discard_received(socket: &UdpSocket) -> io::Result<()> {
+    /// A shorter buffer would turn a long datagram into an error.
+    const LARGEST_DATAGRAM: usize = 65_535;
 
-    let reader = accept_from(listener, writer.local_addr()?, ACCEPT_LIMIT)?;
-    Ok((reader, writer))
-}
-
-/// Accepts the connection from `peer`, and closes any that came before it.
-fn accept_from(listener: &TcpListener, peer: SocketAddr, limit: Duration) -> io::Result<TcpStream> {
-    listener.set_nonblocking(true)?;
-
-    let start = Instant::now();
+    socket.set_nonblocking(true)?;
+    let mut buffer = vec![0; LARGEST_DATAGRAM];
     loop {
-        match listener.accept() {
-            Ok((socket, address)) if address == peer => {
-                // The socket has inherited the listener's mode.
-                socket.set_nonblocking(false)?;
-                return Ok(socket);
-            }
-            Ok(_stranger) => {}
-            Err(error) => match error.kind() {
-                ErrorKind::WouldBlock => thread::sleep(ACCEPT_INTERVAL),
-                // A stranger has connected and left again.
-                ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset => {}
-                _ => return Err(error),
-            },
+        match socket.recv(&mut buffer) {
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+            Err(error) => return Err(error),
         }
+    }
+    socket.set_nonblocking(false)
+}
 
-        if start.elapsed() >= limit {
-            let message = "fencelock could not connect to itself; allow connections to 127.0.0.1";
-            return Err(io::Error::new(ErrorKind::TimedOut, message));
-        }
+/// Returns the number by which Python knows the socket.
+pub(crate) fn descriptor(socket: &Socket) -> RawSocket {
+    socket.0.as_raw_socket()
+}
+
+impl Socket {
+    pub(crate) fn set_nonblocking(&self, is_nonblocking: bool) -> io::Result<()> {
+        self.0.set_nonblocking(is_nonblocking)
+    }
+
+    /// Sends an empty datagram, which the other end reads as it would the end of a stream.
+    pub(crate) fn shutdown(&self, _: Shutdown) -> io::Result<()> {
+        self.0.send(&[]).map(drop)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::io::{Read as _, Write as _};
+impl Read for &Socket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.recv(buffer)
+    }
+}
 
-    use super::*;
-
-    fn listener() -> (TcpListener, SocketAddr) {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let address = listener.local_addr().unwrap();
-        (listener, address)
+impl Write for &Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.send(bytes)
     }
 
-    fn next_byte(mut reader: &TcpStream) -> u8 {
-        let mut byte = [0];
-        reader.read_exact(&mut byte).unwrap();
-        byte[0]
-    }
-
-    #[test]
-    fn reader_gets_what_the_writer_sends() {
-        let (reader, mut writer) = socket_pair().unwrap();
-
-        writer.write_all(&[1]).unwrap();
-
-        assert_eq!(next_byte(&reader), 1);
-    }
-
-    #[test]
-    fn strangers_that_connect_first_are_passed_over() {
-        let (listener, address) = listener();
-        drop(TcpStream::connect(address).unwrap());
-        let mut stranger = TcpStream::connect(address).unwrap();
-        stranger.write_all(&[2]).unwrap();
-
-        let (reader, mut writer) = connect_through(&listener).unwrap();
-        writer.write_all(&[1]).unwrap();
-
-        assert_eq!(next_byte(&reader), 1);
-    }
-
-    #[test]
-    fn connection_that_never_arrives_is_an_error() {
-        let (listener, address) = listener();
-        let _stranger = TcpStream::connect(address).unwrap();
-
-        // No connection comes from the listener's own address.
-        let error = accept_from(&listener, address, Duration::from_millis(10)).unwrap_err();
-
-        assert_eq!(error.kind(), ErrorKind::TimedOut);
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
