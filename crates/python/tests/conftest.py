@@ -11,11 +11,13 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from servers import Redis, find_daemon, has_uwsgi, postgres_programs, postgres_server, redis_server
-from support import LIMIT
+from servers import Redis, find_daemon, has_uwsgi, postgres_server, redis_server
+from support import LIMIT, system
 
 MAX_TMPDIR_LENGTH = 32
 """The path of a Unix socket can have only about 100 bytes, and the tests' names need the rest."""
+
+collect_ignore = [] if sys.platform == "win32" else ["windows"]
 
 
 def has_symbols() -> bool:
@@ -25,7 +27,7 @@ def has_symbols() -> bool:
 
 REQUIREMENTS = {
     "pgbouncer": lambda: find_daemon("pgbouncer"),
-    "postgres": postgres_programs,
+    "postgres": system.postgres_programs,
     "symbols": has_symbols,
     "uwsgi": has_uwsgi,
 }

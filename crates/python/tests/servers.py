@@ -1,9 +1,7 @@
 """Starts private Redis and SQL servers, on loopback or on a Unix socket. Finds uWSGI."""
 
 import os
-import pwd
 import shutil
-import signal
 import socket
 import subprocess
 import tempfile
@@ -16,7 +14,7 @@ import pytest
 import redis
 
 import fencelock
-from support import LIMIT, eventually, run, started
+from support import LIMIT, eventually, run, started, system
 
 STORES = ["sqlite", "redis", pytest.param("postgres", marks=pytest.mark.needs_postgres)]
 """Parameters for the `url` fixture, which provides only the first two by default."""
@@ -50,22 +48,22 @@ class Redis:
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        self.process.send_signal(signal.SIGSTOP)
+        self.process.send_signal(system.SIGSTOP)
         try:
             yield
         finally:
-            self.process.send_signal(signal.SIGCONT)
+            self.process.send_signal(system.SIGCONT)
 
     @contextmanager
     def restarted(self) -> Iterator[None]:
         """Kills the server, and runs it from its last snapshot until the end of the block."""
         self.process.kill()
         self.process.wait(LIMIT)
-        path = Path(self.folder, "socket")
-        path.unlink()
+        log = Path(self.folder, "log")
+        log.write_text("")
 
         with started(self.process.args, cwd=self.folder) as self.process:
-            eventually(path.exists)
+            eventually(lambda: has_started(log))
             yield
 
 
@@ -75,7 +73,7 @@ def redis_server(*settings: str, sentinel: bool = False, cluster: bool = False) 
     # Another process can take a port first, and the server then exits.
     for _ in range(10):
         with ExitStack() as stack:
-            folder, port = stack.enter_context(tempfile.TemporaryDirectory()), free_port()
+            folder, port = stack.enter_context(system.server_folder()), free_port()
             lines = [f"port {port}", "bind 127.0.0.1", "unixsocket socket", "logfile log"]
             lines += settings if sentinel else ['save ""', *settings]
             if cluster:
@@ -124,28 +122,17 @@ def split_brain(primary: Redis, other: Redis, name: str) -> None:
     other.client.replicaof("NO", "ONE")
 
 
-def postgres_programs() -> Path | None:
-    found = shutil.which("initdb") or max(
-        Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None
-    )
-    return Path(found).resolve().parent if found else None
-
-
 @contextmanager
 def postgres_server(replica_of: str | None = None, programs: Path | None = None) -> Iterator[str]:
     """Yields the URL of a new primary, or of a streaming replica of the given URL.
 
     PostgreSQL refuses to run as root, so root starts it as `nobody`.
     """
-    programs = programs or postgres_programs()
+    programs = programs or system.postgres_programs()
     assert programs, "PostgreSQL is not installed"
     # The socket needs a short path that the account can reach.
-    with tempfile.TemporaryDirectory(prefix="fencelock-pg-", dir="/tmp") as folder:
-        options: dict[str, object] = {"cwd": folder}
-        if os.geteuid() == 0:
-            account = pwd.getpwnam("nobody")
-            os.chown(folder, account.pw_uid, account.pw_gid)
-            options.update(user=account.pw_uid, group=account.pw_gid, extra_groups=[])
+    with system.server_folder(prefix="fencelock-pg-", dir="/tmp") as folder:
+        options = {"cwd": folder, **system.unprivileged(folder)}
 
         if replica_of:
             backup = [f"{programs}/pg_basebackup", "--checkpoint=fast", "--no-sync"]
@@ -155,24 +142,20 @@ def postgres_server(replica_of: str | None = None, programs: Path | None = None)
             initdb = [f"{programs}/initdb", "--auth=trust", "-N", "--username=locks"]
             run([*initdb, "--encoding=UTF8", "--locale=C", "-D", "data"], **options)
 
-        postgres = [f"{programs}/postgres", "-D", "data", "-k", folder, "-c", "listen_addresses="]
-        with started(postgres, **options) as server:
-            is_ready = [
-                f"{programs}/pg_isready",
-                "-q",
-                "-h",
-                folder,
-                "-U",
-                "locks",
-                "-d",
-                "postgres",
-            ]
+        listen, address = system.postgres_address(folder)
+        url = f"postgres:///postgres?user=locks&{address}"
+        with started([f"{programs}/postgres", "-D", "data", *listen], **options) as server:
             try:
-                eventually(lambda: subprocess.run(is_ready, check=False).returncode == 0)
-                yield f"postgres:///postgres?user=locks&host={folder}"
+                eventually(lambda: succeeds([f"{programs}/pg_isready", "-q", "-d", url]))
+                yield url
             finally:
-                server.send_signal(signal.SIGQUIT)
+                server.send_signal(system.SIGQUIT)
                 server.wait(LIMIT)
+
+
+def succeeds(command: list[str]) -> bool:
+    with started(command) as process:
+        return process.wait(LIMIT) == 0
 
 
 def find_daemon(name: str) -> str | None:

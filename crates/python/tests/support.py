@@ -2,16 +2,20 @@
 
 import asyncio
 import os
-import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
 import fencelock
+
+if sys.platform == "win32":
+    from windows import system
+else:
+    import unix as system
 
 T = TypeVar("T")
 
@@ -45,7 +49,7 @@ def waiting(locks: fencelock.Client, name: str) -> int:
 
 
 def descriptors() -> int:
-    return len(os.listdir("/dev/fd"))
+    return system.descriptors()
 
 
 def program(module: str, function: str, *arguments: object) -> list[str]:
@@ -54,21 +58,12 @@ def program(module: str, function: str, *arguments: object) -> list[str]:
     return [sys.executable, "-c", call]
 
 
-@contextmanager
-def started(command: list[str], **options: Any) -> Iterator[subprocess.Popen[str]]:  # noqa: ANN401
-    """Runs a command in its own process group, which is killed at the end of the block."""
+def started(command: list[str], **options: Any) -> AbstractContextManager[subprocess.Popen[str]]:  # noqa: ANN401
+    """Runs a command, which is killed at the end of the block."""
     path = os.pathsep.join(filter(None, [str(TESTS), os.environ.get("PYTHONPATH")]))
-    environment = {**os.environ, "PYTHONPATH": path, "PYTHONUNBUFFERED": "1"}
-    environment.update(options.pop("env", {}))
+    environment = {"PYTHONPATH": path, "PYTHONUNBUFFERED": "1", **options.pop("env", {})}
     options = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, **options}
-    with subprocess.Popen(
-        command, env=environment, text=True, start_new_session=True, **options
-    ) as process:
-        try:
-            yield process
-        finally:
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(process.pid, signal.SIGKILL)
+    return system.started(command, environment, **options)
 
 
 def run(command: list[str], limit: float = 2 * LIMIT, **options: Any) -> str:  # noqa: ANN401

@@ -149,7 +149,8 @@ class Shop:
         else:
             url = "postgresql+psycopg:///postgres"
             settings = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}
-            options = {"host": db.info.host, "user": db.info.user, "options": "-c lock_timeout=1"}
+            options = {"host": db.info.host, "port": db.info.port, "user": db.info.user}
+            options["options"] = "-c lock_timeout=1"
 
         with ExitStack() as stack:
             if self.framework == "django":

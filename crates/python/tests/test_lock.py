@@ -1,9 +1,9 @@
 """Mutexes and semaphores in synchronous code."""
 
 import contextvars
-import ctypes
 import gc
 import os
+import socket
 import threading
 import time
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ import pytest
 import fencelock
 from fencelock import Client
 from servers import Redis, redis_server
-from support import LIMIT, LONG_TTL, descriptors, eventually, program, started, waiting
+from support import LIMIT, LONG_TTL, descriptors, eventually, program, started, system, waiting
 
 only_redis = pytest.mark.parametrize("url", ["redis"], indirect=True)
 
@@ -69,7 +69,7 @@ def test_wait_limit_raises_busy(locks: Client, other: Client, name: str, wait: f
 def test_inspect_describes_the_holder(url: str, name: str) -> None:
     with fencelock.connect(url, label="billing") as locks, locks.lock(name, ttl=LONG_TTL):
         holder = locks.inspect(name)
-    assert (holder.kind, holder.label, holder.host) == ("lock", "billing", os.uname().nodename)
+    assert (holder.kind, holder.label, holder.host) == ("lock", "billing", socket.gethostname())
     assert (holder.holders, holder.waiting, holder.limit) == (1, 0, None)
     assert LONG_TTL - LIMIT < holder.remaining <= LONG_TTL
     assert abs(holder.since - time.time()) < LIMIT
@@ -175,7 +175,7 @@ def test_lease_survives_holding_the_gil_for_three_ttls(url: str, locks: Client, 
     ttl = 2
     with locks.lock(name, ttl=ttl) as held, started(program("holders", "hold", url, name)) as rival:
         eventually(lambda: waiting(locks, name))
-        ctypes.PyDLL(None).sleep(3 * ttl)  # `PyDLL` keeps the GIL during the call.
+        system.sleep_with_gil(3 * ttl)
         held.check()
         assert locks.inspect(name).fencing_token == held.fencing_token
         held.release()

@@ -44,7 +44,8 @@ def test_untrusted_certificate(tmp_path: Path) -> None:
     run(create.split(), cwd=tmp_path)
 
     port = free_port()
-    files = [f'tls-{kind}-file "{tmp_path / kind}"' for kind in ("cert", "key")]
+    folder = tmp_path.as_posix().removeprefix(tmp_path.drive)  # The server never runs under Wine.
+    files = [f'tls-{kind}-file "{folder}/{kind}"' for kind in ("cert", "key")]
     with redis_server(f"tls-port {port}", "tls-auth-clients no", *files):
         assert_misconfigured(f"rediss://127.0.0.1:{port}")
 

@@ -35,7 +35,9 @@ class ManualLoop(asyncio.SelectorEventLoop):
         await arrived
 
     def has_timers(self) -> bool:
-        return any(not timer.cancelled() for timer in self._scheduled)
+        """Ignores the timer that keeps Ctrl-C working on Windows."""
+        callbacks = [timer._callback for timer in self._scheduled if not timer.cancelled()]
+        return any(callback.__name__ != "_poll" for callback in callbacks)
 
 
 @pytest.fixture

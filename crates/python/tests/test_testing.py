@@ -73,12 +73,18 @@ def test_patch_redirects_existing_locks_for_one_block(locks: Client, name: str) 
         assert locks.inspect(name) is None
         with store.hold(name):
             assert lock.try_acquire() is None
-        if (child := os.fork()) == 0:
-            os._exit(0 if locks.inspect(name) is None else 1)
-        assert os.waitpid(child, 0)[1] == 0
         locks.close()
     assert locks.inspect(name).fencing_token == real.fencing_token
     real.release()
+
+
+def test_patched_client_of_a_forked_child_has_an_empty_store(locks: Client, name: str) -> None:
+    store = TestStore()
+    with locks.lock(name), store.patch(locks), store.hold(name):
+        if (child := os.fork()) == 0:
+            os._exit(0 if locks.inspect(name) is None else 1)
+
+        assert os.waitpid(child, 0)[1] == 0
 
 
 def test_methods_can_be_patched() -> None:

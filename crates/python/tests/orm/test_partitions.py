@@ -69,12 +69,13 @@ def create(db: Database, *statements: str) -> None:
 
 def create_remote_table(db: Database) -> None:
     """Makes the server its own shard, with a table whose two partitions repeat each `ctid`."""
-    (folder,) = db.run("SHOW unix_socket_directories")
+    address = db.engine.url.query
+    host, port = address["host"], address.get("port", 5432)
     create(
         db,
         "CREATE EXTENSION postgres_fdw",
         "CREATE SERVER shard FOREIGN DATA WRAPPER postgres_fdw "
-        f"OPTIONS (host '{folder}', dbname 'orm')",
+        f"OPTIONS (host '{host}', port '{port}', dbname 'orm')",
         "CREATE USER MAPPING FOR locks SERVER shard OPTIONS (user 'locks')",
         "CREATE TABLE remote (LIKE public.account) PARTITION BY RANGE (id)",
         "CREATE TABLE low PARTITION OF remote FOR VALUES FROM (1) TO (2)",

@@ -1,11 +1,9 @@
 """Processes that hold or wait for a lock while something happens to them."""
 
 import asyncio
-import ctypes
 import logging
 import os
 import random
-import resource
 import signal
 import sys
 import threading
@@ -14,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 import fencelock
-from support import LIMIT, LONG_TTL, descriptors, increment
+from support import LIMIT, LONG_TTL, descriptors, increment, system
 
 __all__ = ["increment"]
 kept: list[object] = []
@@ -45,7 +43,7 @@ def detach(url: str, name: str) -> None:
 def hang(url: str, name: str) -> None:
     with connect(url).lock(name, ttl=LONG_TTL, max_hold=2) as held:
         print(held.fencing_token)
-        ctypes.PyDLL(None).sleep(LONG_TTL)
+        system.sleep_with_gil(LONG_TTL)
 
 
 def wait(url: str, name: str, style: str) -> None:
@@ -79,6 +77,8 @@ def interrupt_repeatedly(url: str, name: str) -> None:
 
 
 def use_high_descriptors(url: str, name: str) -> None:
+    import resource  # Windows lacks it.
+
     resource.setrlimit(resource.RLIMIT_NOFILE, (2048, 2048))
     kept.extend(os.dup(0) for _ in range(1100))
     lock = connect(url).lock(name)
