@@ -10,6 +10,7 @@ import socket
 import sys
 import time
 from typing import Any
+from urllib.parse import urlsplit
 
 LOOPS = {"proactor": asyncio.ProactorEventLoop, "selector": asyncio.SelectorEventLoop}
 
@@ -34,15 +35,33 @@ def run_on(loop_kind: str, main: Any) -> None:  # noqa: ANN401
     asyncio.run(main)
 
 
-def hold_many(locks: Any, name: str) -> None:  # noqa: ANN401
-    """Keeps so many guards that their releases cannot all be sent in the moment before an exit."""
+def keep_for_ever(value: object) -> None:
+    ctypes.pythonapi.Py_IncRef(ctypes.py_object(value))
+
+
+class PauseOnDrop:
+    """Pauses Redis, which then discards the requests of a client that does not wait for replies."""
+
+    def __init__(self, url: str) -> None:
+        address = urlsplit(url)
+        self._socket = socket.create_connection((address.hostname, address.port))
+        keep_for_ever(self._socket)
+
+    def __del__(self) -> None:
+        # An exit waits for at least a second.
+        self._socket.sendall(b"CLIENT PAUSE 500\r\n")
+        self._socket.recv(64)
+
+
+def hold(locks: Any, url: str, name: str) -> None:  # noqa: ANN401
+    """Keeps a guard whose release succeeds only if the exit waits for it."""
     from support import LONG_TTL
 
-    logging.disable()  # Each dropped guard warns.
-    # Dropping the client would wait for the releases too, so it must outlive the interpreter.
-    ctypes.pythonapi.Py_IncRef(ctypes.py_object(locks))
+    logging.disable()  # A dropped guard warns.
+    keep_for_ever(locks)  # Dropping the client would wait for the release too.
 
-    kept.extend(locks.lock(f"{name}:{number}", ttl=LONG_TTL).acquire() for number in range(50))
+    kept.append(locks.lock(name, ttl=LONG_TTL).acquire())
+    kept.append(PauseOnDrop(url))  # A list drops its last item first.
     print("held")
 
 
@@ -51,7 +70,7 @@ def exit_holding(url: str, name: str, dropped_by: str, ending: str) -> None:
         # The oldest hook runs last, so this one follows the package's.
         atexit.register(kept.clear)
 
-    hold_many(connect(url), name)
+    hold(connect(url), url, name)
     if dropped_by == "program":
         kept.clear()
 
@@ -70,7 +89,7 @@ def exit_without_room_for_a_hook(url: str, name: str) -> None:
 
 
 def exit_holding_in_worker(url: str, name: str) -> None:
-    worker = multiprocessing.Process(target=hold_many, args=(connect(url), name))
+    worker = multiprocessing.Process(target=hold, args=(connect(url), url, name))
     worker.start()
     worker.join()
     sys.exit(worker.exitcode)

@@ -5,31 +5,22 @@ import subprocess
 import pytest
 
 from fencelock import Client
-from servers import STORES
 from support import LIMIT, run, started
 
 from .programs import LOOPS, command
 
 EXIT_CODES = {"exit": 3, "interrupt": 0xC000013A}
 
-only_redis = pytest.mark.parametrize("url", ["redis"], indirect=True)
+pytestmark = pytest.mark.parametrize("url", ["redis"], indirect=True)
 
 
-def assert_released(locks: Client, name: str) -> None:
-    """The locks' TTL outlasts the test, and their process has gone."""
-    still_held = [number for number in range(50) if locks.inspect(f"{name}:{number}")]
-    assert still_held == []
-
-
-@pytest.mark.parametrize("url", STORES, indirect=True)
 @pytest.mark.parametrize("dropped_by", ["program", "hook", "finalisation"])
 def test_exit_waits_for_releases(url: str, locks: Client, name: str, dropped_by: str) -> None:
     assert run(command("exit_holding", url, name, dropped_by, "return")) == "held\n"
 
-    assert_released(locks, name)
+    assert locks.inspect(name) is None
 
 
-@only_redis
 @pytest.mark.parametrize("ending", ["exit", "interrupt"])
 def test_exit_by_an_exception_waits_for_releases(
     url: str, locks: Client, name: str, ending: str
@@ -41,28 +32,25 @@ def test_exit_by_an_exception_waits_for_releases(
 
     assert output == "held\n"
     assert process.returncode == EXIT_CODES[ending]
-    assert_released(locks, name)
+    assert locks.inspect(name) is None
 
 
-@only_redis
 def test_worker_waits_for_the_releases_of_a_client_that_it_was_passed(
     url: str, locks: Client, name: str
 ) -> None:
     assert run(command("exit_holding_in_worker", url, name)) == "held\n"
 
-    assert_released(locks, name)
+    assert locks.inspect(name) is None
 
 
-@only_redis
 def test_exit_waits_although_other_modules_have_taken_every_hook(
     url: str, locks: Client, name: str
 ) -> None:
     assert run(command("exit_without_room_for_a_hook", url, name)) == "held\n"
 
-    assert_released(locks, name)
+    assert locks.inspect(name) is None
 
 
-@only_redis
 @pytest.mark.parametrize("kind", LOOPS)
 def test_exit_with_an_open_loop_is_quiet(url: str, name: str, kind: str) -> None:
     assert run(command("leave_loop_open", url, name, kind), stderr=subprocess.STDOUT) == ""
