@@ -8,7 +8,6 @@ EXCLUSIONS = {
         "test_pickled_lock_keeps_its_file_and_options",
         "test_joined_urls_that_are_also_one_url_only_warn",
         "test_simultaneous_deliveries_are_stored_once",
-        "test_readme_example_commits_its_change_and_fencing_token",
         "test_file_that_is_not_a_database",
         "test_tilde_in_a_path_warns_and_moves_no_store",
         r"\[sqlite:",
