@@ -14,7 +14,7 @@ use std::{
 };
 
 use fencelock_core::ProcessId;
-use fencelock_store::fork;
+use fencelock_store::fork::{self, PerProcess};
 use windows_sys::Win32::{
     Foundation::{STILL_ACTIVE, WAIT_TIMEOUT},
     System::{
@@ -27,7 +27,7 @@ use super::{LONGEST_HOST_NAME, Sqlite};
 use crate::types::Error;
 
 /// A thread that only the exit of the process ends.
-static WITNESS: OnceLock<JoinHandle<()>> = OnceLock::new();
+static WITNESS: PerProcess<OnceLock<JoinHandle<()>>> = PerProcess::new();
 
 /// Returns the name that `hostname` prints. `COMPUTERNAME` is in capitals, and cut to 15 bytes.
 pub(super) fn host_name() -> String {
@@ -54,7 +54,7 @@ pub(crate) fn at_exit(hook: extern "C" fn()) -> bool {
         }
     });
     let Ok(witness) = spawned else { return false };
-    WITNESS.get_or_init(|| witness);
+    WITNESS.get().get_or_init(|| witness);
 
     // SAFETY: `hook` is a safe function, and a panic in it aborts instead of unwinding into C.
     unsafe { libc::atexit(hook) == 0 }
@@ -62,7 +62,7 @@ pub(crate) fn at_exit(hook: extern "C" fn()) -> bool {
 
 /// Returns `true` once the exit has killed the other threads. This takes no lock.
 pub(crate) fn other_threads_are_gone() -> bool {
-    let Some(witness) = WITNESS.get() else { return false };
+    let Some(witness) = WITNESS.get().get() else { return false };
     let thread = witness.as_raw_handle();
 
     // SAFETY: the static keeps the handle open.
