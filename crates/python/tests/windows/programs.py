@@ -5,6 +5,7 @@ import atexit
 import ctypes
 import logging
 import multiprocessing
+import os
 import signal
 import socket
 import sys
@@ -63,6 +64,30 @@ def hold(locks: Any, url: str, name: str) -> None:  # noqa: ANN401
     kept.append(locks.lock(name, ttl=LONG_TTL).acquire())
     kept.append(PauseOnDrop(url))  # A list drops its last item first.
     print("held")
+
+
+def exit_abruptly(url: str, name: str, code: int) -> None:
+    """Leaves a pending release to the DLL's own hook, which would wait ten seconds for it."""
+    from support import LONG_TTL
+
+    logging.disable()  # A dropped guard warns.
+    locks = connect(url)
+    address = urlsplit(url)
+    redis = socket.create_connection((address.hostname, address.port))
+
+    def pause(milliseconds: int) -> None:
+        redis.sendall(b"CLIENT PAUSE %d\r\n" % milliseconds)
+        redis.recv(64)
+
+    # The hook waits for 16 round trips, which it judges by the last two.
+    for suffix in ("first", "second", "third"):
+        pause(700)
+        kept.append(locks.lock(f"{name}:{suffix}", ttl=LONG_TTL).acquire())
+
+    pause(500)
+    kept.pop()
+    print("exiting")
+    os._exit(code)
 
 
 def exit_holding(url: str, name: str, dropped_by: str, ending: str) -> None:

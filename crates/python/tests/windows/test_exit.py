@@ -1,6 +1,7 @@
 """Releases that are pending at exit, when Windows kills a DLL's threads before its hooks run."""
 
 import subprocess
+import time
 
 import pytest
 
@@ -54,3 +55,14 @@ def test_exit_waits_although_other_modules_have_taken_every_hook(
 @pytest.mark.parametrize("kind", LOOPS)
 def test_exit_with_an_open_loop_is_quiet(url: str, name: str, kind: str) -> None:
     assert run(command("leave_loop_open", url, name, kind), stderr=subprocess.STDOUT) == ""
+
+
+@pytest.mark.parametrize("code", [0, 259])  # 259 also means that a thread is still running.
+def test_exit_does_not_wait_for_threads_that_are_gone(url: str, name: str, code: int) -> None:
+    with started(command("exit_abruptly", url, name, code)) as process:
+        assert process.stdout.readline() == "exiting\n"
+        start = time.monotonic()
+        process.wait(LIMIT)
+
+    assert time.monotonic() - start < 6
+    assert process.returncode == code
