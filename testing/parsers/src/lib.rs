@@ -9,7 +9,7 @@
 mod redact;
 
 use fencelock::{store::transactional::message, token::Ticket};
-use fencelock_redis::RedisUrl;
+use fencelock_redis::{RedisStore, RedisUrl};
 
 use self::redact::{redact, without_password};
 
@@ -26,7 +26,10 @@ pub fn store_url(input: &[u8]) {
         let stripped: RedisUrl = without_password(&text).parse().expect("still a URL");
         let is_empty = text.split(['?', '&']).any(|pair| matches!(pair, "pass" | "password"));
         assert!(is_empty || !stripped.has_password());
-        assert_eq!(stripped.to_string(), url.to_string());
+
+        // A user is shown only beside a password.
+        let shown = |url| format!("{:?}", RedisStore::builder(url).password(SECRET));
+        assert_eq!(shown(stripped), shown(url));
     }
     // Each form comes with the characters that end a password there.
     for (before, after, delimiters) in [
