@@ -68,8 +68,8 @@ pub(crate) fn other_threads_are_gone() -> bool {
     // SAFETY: the static keeps the handle open.
     let is_signalled = unsafe { WaitForSingleObject(thread, 0) } != WAIT_TIMEOUT;
 
-    // Windows guarantees the signal by now, but Wine does not, so also read the exit code. That
-    // alone would miss an exit with 259, which is the value of `STILL_ACTIVE`.
+    // Windows guarantees the signal by now. The exit code is a precaution against an emulator that
+    // signals later. Alone, it would miss an exit with 259, which is the value of `STILL_ACTIVE`.
     let mut code = 0;
     // SAFETY: the handle is open, and the call writes one integer.
     let is_read = unsafe { GetExitCodeThread(thread, &raw mut code) } != 0;
