@@ -217,7 +217,7 @@ fn other_flags_keep_the_minimum_hold_needs_extended() {
 
 #[test]
 fn documented_chain_runs_only_on_the_host_that_gets_the_lock() {
-    let page = include_str!("../../../../docs/guide/shell.md");
+    let page = include_str!("../../../../docs/guide/cron.md");
     let (_, rest) = page.split_once("0 4 * * * /path/to/fencelock ").unwrap();
     let (flags, script) = rest.lines().next().unwrap().split_once(" -c ").unwrap();
 
@@ -235,9 +235,13 @@ fn documented_chain_runs_only_on_the_host_that_gets_the_lock() {
 
 #[test]
 fn documented_crontab_entries_run_the_job_once() {
-    for page in
-        [include_str!("../../../../README.md"), include_str!("../../../../docs/guide/shell.md")]
-    {
+    let pages = [
+        include_str!("../../../../README.md"),
+        include_str!("../../../../docs/guide/shell.md"),
+        include_str!("../../../../docs/guide/cron.md"),
+    ];
+
+    for page in pages {
         let server = RedisServer::start();
         let (_, rest) = page.split_once("* * * /path/to/fencelock ").unwrap();
         let line = rest.lines().next().unwrap().replace("/opt/jobs/report", "echo ran");
