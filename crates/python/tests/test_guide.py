@@ -15,6 +15,7 @@ from examples import (
     EXAMPLES,
     STALL,
     example_with,
+    examples_on,
     queued_tasks,
     replace_once,
     save,
@@ -39,7 +40,17 @@ def test_example_runs(example: str, server: Redis, tmp_path: Path) -> None:
     assert "None" not in output
 
 
-def test_readme_example_commits_its_change_and_fencing_token(tmp_path: Path) -> None:
+def test_readme_opens_with_the_first_example_of_the_guide() -> None:
+    assert examples_on("README.md")[0] == examples_on("docs/guide/python.md")[0]
+
+
+def test_readme_quotes_the_whole_orm_program() -> None:
+    _, excerpt = examples_on("README.md")
+
+    assert excerpt in example_with("declarative_base")
+
+
+def test_whole_orm_program_commits_its_change_and_fencing_token(tmp_path: Path) -> None:
     report = "row = Session(engine).get(Account, 42)\n"
     report += "print(row.balance, row.fence == held.fencing_token)"
     output = run([sys.executable, "-c", example_with("declarative_base") + report], cwd=tmp_path)

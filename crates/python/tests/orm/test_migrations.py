@@ -47,7 +47,7 @@ def advice(orm: Orm, held: Guard, source: str) -> str:
             orm.fenced(held, getattr(orm.models, source), 1)
         return str(error.value)
 
-    return "".join((ROOT / page).read_text() for page in ("README.md", source))
+    return (ROOT / source).read_text()
 
 
 def migrate_with_django(orm: Django, declaration: str) -> type:
