@@ -116,7 +116,8 @@ impl Client {
 
     /// Repeats a new client's `call` after a timeout, until the connect timeout has passed.
     ///
-    /// `call` must be safe to repeat after an unknown outcome.
+    /// `call` must be safe to repeat after an unknown outcome. A repeat knows nothing of an earlier
+    /// call's unacknowledged grant, so it reports a busy lock if a failover has restored that grant.
     #[doc(hidden)] // For the Python package.
     pub async fn retry_first_call<T, F>(&self, call: impl Fn() -> F) -> Result<T, Error>
     where
