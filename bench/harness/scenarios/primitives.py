@@ -15,12 +15,15 @@ class Primitive(NamedTuple):
     """The argument that selects it in the Rust and Java workers."""
     peer: str
     other_holders: list[int]
+    headlines: int = 1
+    """How many of its workloads the summary shows."""
 
 
 PRIMITIVES = [
     Primitive("Fenced mutex", "mutex", "Redisson `RFencedLock`", [0]),
     Primitive("Read lock", "reader", "Redisson `RReadWriteLock`", [0, 4, 50]),
-    Primitive("Permit", "permit", "Redisson `RPermitExpirableSemaphore`", [0, 4, 50]),
+    # The first result alone would be misleading, because the other two are worse.
+    Primitive("Permit", "permit", "Redisson `RPermitExpirableSemaphore`", [0, 4, 50], headlines=3),
 ]
 
 
@@ -36,9 +39,9 @@ def primitives(testbed: Testbed) -> Section:
             ratio = add_ratio(results, CYCLES, primitive.peer)
             tables.append(table(title, results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU))
 
-        alone = next(iter(workloads.values()))
-        workload = f"Redis, {primitive.title.lower()}"
-        headlines.append(headline(workload, alone, CYCLES, primitive.peer))
+        for title in list(workloads)[: primitive.headlines]:
+            workload = f"Redis, {title.lower().replace(', one task', '')}"
+            headlines.append(headline(workload, workloads[title], CYCLES, primitive.peer))
 
     return Section(tables, headlines=headlines)
 
