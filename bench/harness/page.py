@@ -26,7 +26,9 @@ def publish(name: str, section: Section) -> None:
     if section.plot:
         plots.save(section.plot, RESULTS.parent / f"{name}.svg")
         parts.append(f"![Plot of the {name} results]({name}.svg)")
-    parts.append(f"<sub>`bench/run {name}`, {versions.describe_run()}</sub>")
+    # A scenario can run alone, so each section names the version that it measured.
+    measured = f"{versions.describe_run()}, {versions.describe_fencelock()}"
+    parts.append(f"<sub>`bench/run {name}`, {measured}</sub>")
     replace(name, "\n\n".join(parts))
     for cells in section.headlines:
         replace_headline(cells)

@@ -9,6 +9,7 @@ BUILD = ROOT / "target/bench"
 WORKER = f"{BUILD}/release/worker"
 CLI = f"{BUILD}/release/fencelock"
 PYTHON_WORKER = f"{ROOT}/bench/workers/worker.py"
+PACKAGE_WORKER = ["env", f"PYTHONPATH={BUILD}/python", sys.executable, PYTHON_WORKER]
 CLASS_PATH = f"{BUILD}/classes:{BUILD}/jars/*"
 # The optimising compiler would still be running, in the background, during the measurements.
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-cp", CLASS_PATH]

@@ -17,6 +17,10 @@ def describe_run() -> str:
     return f"{time.strftime('%Y-%m-%d')}, {cores}, Redis {reported('redis-server', '--version')}"
 
 
+def describe_fencelock() -> str:
+    return f"Fencelock {pinned('Cargo.toml', '[workspace.package]')}"
+
+
 def describe_setup() -> str:
     cargo, go = "bench/workers/rust/Cargo.lock", "bench/workers/go/go.mod"
     pom = "testing/interop/peers/redisson/drive/pom.xml"

@@ -1,23 +1,29 @@
-"""The benchmark worker for redis-py and the Python package: `worker.py KIND URL`.
+"""The benchmark worker for redis-py, the Python package and `--cron` commands.
 
-See bench/README.md for the protocol.
+Run it as `worker.py KIND URL...` or `worker.py cron PROGRAM URL...`. See bench/README.md for the
+protocol.
 """
 
+import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 
 from redis import Redis
 
 NewLock = Callable[[str], AbstractContextManager[object]]
+TryLock = Callable[[str], AbstractContextManager[bool]]
+"""Asks for a lock without waiting, and tells whether the block holds it."""
+
+MIN_HOLD_SECONDS = {"try": None, "try-min-hold": 30}
 
 
 def connect(kind: str, url: str) -> NewLock:
     if kind == "fencelock":
-        import fencelock  # Only the scenario that needs the package builds it.
+        import fencelock  # Only the scenarios that need the package build it.
 
         return fencelock.connect(url).lock
     lock = partial(Redis.from_url(url).lock, timeout=30)
@@ -32,14 +38,75 @@ def cycle(lock: NewLock, end: int, name: str) -> list[int]:
     return grants
 
 
-def main() -> None:
-    lock = connect(sys.argv[1], sys.argv[2])
+def serve_cycles(lock: NewLock) -> None:
     print(flush=True)
     with ThreadPoolExecutor(max_workers=64) as threads:
         for line in sys.stdin:
             _, end, *names = line.split()
             for grants in list(threads.map(partial(cycle, lock, int(end)), names)):
                 print(*grants, flush=True)
+
+
+def connect_quorum(urls: list[str], min_hold: int | None) -> TryLock:
+    import fencelock
+
+    client = fencelock.connect(urls)
+
+    @contextmanager
+    def try_lock(name: str) -> Iterator[bool]:
+        guard = client.lock(name, min_hold=min_hold).try_acquire()
+        if guard is None:
+            yield False
+            return
+
+        with guard:  # Raises if the lease was lost.
+            yield True
+
+    return try_lock
+
+
+@contextmanager
+def try_cron(program: str, urls: list[str], name: str) -> Iterator[bool]:
+    """Runs a job that prints a line, and then lasts until its input is closed."""
+    stores = [f"--store={url}" for url in urls]
+    command = [program, "run", name, "--cron", *stores, "--", "sh", "-c", "echo; exec cat"]
+
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout
+        yield bool(process.stdout.readline())
+
+    # A failure prints nothing either, so only the exit code distinguishes it from a skip.
+    if process.returncode != 0:
+        raise subprocess.CalledProcessError(process.returncode, command)
+
+
+def serve_tries(try_lock: TryLock) -> None:
+    kept = ExitStack()
+    print(flush=True)
+
+    for line in sys.stdin:
+        match line.split():
+            case ["try", start, name]:
+                time.sleep(max(0, int(start) - time.monotonic_ns()) / 1e9)
+                granted = kept.enter_context(try_lock(name))
+                print(int(granted), flush=True)
+            case ["release"]:
+                started = time.monotonic_ns()
+                kept.close()
+                print(started, flush=True)
+            case _:
+                sys.exit(f"worker.py: unknown command {line!r}")
+
+
+def main() -> None:
+    kind, *arguments = sys.argv[1:]
+    if kind == "cron":
+        program, *urls = arguments
+        serve_tries(partial(try_cron, program, urls))
+    elif kind in MIN_HOLD_SECONDS:
+        serve_tries(connect_quorum(arguments, MIN_HOLD_SECONDS[kind]))
+    else:
+        serve_cycles(connect(kind, arguments[0]))
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ from . import (
     postgres_names,
     primitives,
     python,
+    split_votes,
     uncontended,
 )
 
@@ -47,4 +48,5 @@ SCENARIOS = {
     "command": Scenario(costs.command, ["cli"]),
     "renewals": Scenario(costs.renewals, ["rust"]),
     "acknowledged": Scenario(costs.acknowledged, ["rust"]),
+    "split-votes": Scenario(split_votes.split_votes, ["cli", "python"], limit_seconds=240),
 }

@@ -4,13 +4,11 @@ import sys
 
 from ..measure import CLIENT_CPU, CYCLE_TIME, CYCLES, HAND_OFFS, LONGEST_WAIT, compare, warm_up
 from ..page import Section
-from ..programs import BUILD, PYTHON_WORKER, REDIS_PY, Library
+from ..programs import PACKAGE_WORKER, PYTHON_WORKER, REDIS_PY, Library
 from ..tables import add_ratio, headline, table
 from ..testbed import Testbed
 
-PACKAGE = Library(
-    "Fencelock", ["env", f"PYTHONPATH={BUILD}/python", sys.executable, PYTHON_WORKER, "fencelock"]
-)
+PACKAGE = Library("Fencelock", [*PACKAGE_WORKER, "fencelock"])
 DEFAULTS = Library("redis-py, default polling", [sys.executable, PYTHON_WORKER, "defaults"])
 
 
