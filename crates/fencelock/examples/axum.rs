@@ -5,11 +5,15 @@
 use std::{convert::Infallible, time::Duration};
 
 use axum::{
-    Extension, Router, error_handling::HandleErrorLayer, extract::Request, response::IntoResponse,
+    Extension, Router,
+    error_handling::HandleErrorLayer,
+    extract::Request,
+    middleware::{self, Next},
+    response::{IntoResponse, Response},
     routing::post,
 };
 use fencelock::{
-    Held,
+    Client, Held,
     tower::{LockError, LockLayer},
 };
 use http::{StatusCode, header::RETRY_AFTER};
@@ -41,13 +45,27 @@ async fn refuse(error: LockError<Infallible>) -> impl IntoResponse {
     (status, retry_after, error.to_string())
 }
 
+/// Handles the request in a task. Otherwise a caller that hangs up would cancel it, which releases
+/// the lock at once, even while a commit is on its way.
+async fn run_to_completion(request: Request, next: Next) -> Response {
+    match tokio::spawn(next.run(request)).await {
+        Ok(response) => response,
+        Err(_panic) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
+}
+
+pub(crate) fn with_locks(routes: Router, locks: Client) -> Router {
+    let lock = LockLayer::new(locks, lock_name)
+        .configure(|mutex| mutex.wait(Duration::ZERO).class("invoice"));
+
+    // The first layer is the outermost. The task must contain the lock, not only the handler.
+    routes.layer((middleware::from_fn(run_to_completion), HandleErrorLayer::new(refuse), lock))
+}
+
 pub(crate) async fn example(store: &str) -> Outcome {
     let locks = fencelock::connect(store).await?;
-
-    let layer = LockLayer::new(locks.clone(), lock_name)
-        .configure(|mutex| mutex.wait(Duration::ZERO).class("invoice"));
-    let app = Router::new().route("/invoices/{id}", post(pay));
-    let app = app.layer((HandleErrorLayer::new(refuse), layer));
+    let routes = Router::new().route("/invoices/{id}", post(pay));
+    let app = with_locks(routes, locks.clone());
 
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await?;
     let address = listener.local_addr()?;

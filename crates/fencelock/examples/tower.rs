@@ -25,6 +25,14 @@ fn lock_name(request: &Request<()>) -> Option<String> {
     Some(format!("account:{id}"))
 }
 
+/// Completes a response in a task. Otherwise a caller that gives up would cancel it, which releases
+/// the lock at once, even while a write is on its way.
+async fn run_to_completion<T: Send + 'static>(
+    response: impl Future<Output = T> + Send + 'static,
+) -> T {
+    tokio::spawn(response).await.expect("the service does not panic")
+}
+
 pub(crate) async fn example(store: &str) -> Outcome {
     let locks = fencelock::connect(store).await?;
     let balances = Arc::new(Mutex::new(BTreeMap::<String, u64>::new()));
@@ -46,7 +54,7 @@ pub(crate) async fn example(store: &str) -> Outcome {
 
     let layer = LockLayer::new(locks.clone(), lock_name)
         .configure(|mutex| mutex.wait(Duration::from_secs(60)));
-    let service = layer.layer(deposit);
+    let service = layer.layer(deposit.clone()).map_future(run_to_completion);
 
     let request = || Request::post("/accounts/7").body(());
     let mut deposits = tokio::task::JoinSet::new();
@@ -64,7 +72,7 @@ pub(crate) async fn example(store: &str) -> Outcome {
     shown(all_locked && balance == Some(20), "all 20 concurrent deposits were applied")?;
 
     let _elsewhere = locks.mutex("account:7").lock().await?;
-    let hasty = layer.configure(|mutex| mutex.wait(Duration::ZERO)).layer(service);
+    let hasty = layer.configure(|mutex| mutex.wait(Duration::ZERO)).layer(deposit);
     let response = hasty.oneshot(request()?).await;
     let status = response.err().and_then(|error| error.status());
     shown(status == Some(StatusCode::LOCKED), "a busy account returns 423")

@@ -79,7 +79,8 @@ impl Mutex {
         scope::run_under(&self.inner, || self.lock(), work)
     }
 
-    /// Runs `work` like [`Mutex::run`] if the lock is free, and skips it otherwise.
+    /// Runs `work` like [`Mutex::run`] if the lock is free, and skips it otherwise. **A busy lock
+    /// is `Ok` too**, so check the [`Attempt`] to learn whether `work` ran.
     ///
     /// # Errors
     ///

@@ -79,7 +79,8 @@ impl Semaphore {
         scope::run_under(&mutex, || self.acquire_many(permits), work)
     }
 
-    /// Runs `work` like [`Semaphore::run`] if a permit is free, and skips it otherwise.
+    /// Runs `work` like [`Semaphore::run`] if a permit is free, and skips it otherwise. **A busy
+    /// semaphore is `Ok` too**, so check the [`Attempt`] to learn whether `work` ran.
     ///
     /// # Errors
     ///
@@ -89,6 +90,7 @@ impl Semaphore {
     }
 
     /// Runs `work` like [`Semaphore::run_many`] if the permits are free, and skips it otherwise.
+    /// **A busy semaphore is `Ok` too**, so check the [`Attempt`] to learn whether `work` ran.
     ///
     /// # Errors
     ///

@@ -122,6 +122,8 @@ macro_rules! methods {
             $($(
                 #[doc = concat!("Blocking version of [`crate::", stringify!($name), "::", stringify!($try),
                     "`].")]
+                /// **A busy lock is `Ok` too**, so match on the [`Attempt`](crate::Attempt) before you
+                /// start the work.
                 ///
                 /// # Errors
                 #[doc = concat!("Same as [`crate::", stringify!($name), "::", stringify!($try), "`].")]

@@ -25,6 +25,9 @@ use crate::{engine::Settings, sys, types::Error};
 ///
 /// The client connects on first use, or when you call [`Client::connect_now`].
 ///
+/// The result can be awaited, but is not a [`Future`]. To initialise a `OnceCell` or a `LazyLock`,
+/// use [`Client::builder(url).build()`](Client::builder), which is synchronous.
+///
 /// # Examples
 ///
 /// ```

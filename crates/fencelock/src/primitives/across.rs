@@ -97,7 +97,8 @@ impl AcrossSlots {
         self.joined(taken, end).await
     }
 
-    /// Makes one attempt to acquire all names.
+    /// Makes one attempt to acquire all names. **A busy lock is `Ok` too**, so match on the
+    /// [`Attempt`] before you start the work.
     ///
     /// # Errors
     ///

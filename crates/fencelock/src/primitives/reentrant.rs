@@ -96,7 +96,8 @@ impl Reentrant {
         self.mutex().lock().await.map(ReentrantGuard::new)
     }
 
-    /// Makes one attempt to add a hold.
+    /// Makes one attempt to add a hold. **A busy lock is `Ok` too**, so match on the [`Attempt`]
+    /// before you start the work.
     ///
     /// # Errors
     ///

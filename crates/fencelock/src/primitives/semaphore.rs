@@ -132,7 +132,8 @@ impl Semaphore {
         Ok(Permit::new(guard, permits))
     }
 
-    /// Makes one attempt to acquire a permit.
+    /// Makes one attempt to acquire a permit. **A busy semaphore is `Ok` too**, so match on the
+    /// [`Attempt`] before you start the work.
     ///
     /// # Errors
     ///
@@ -158,7 +159,8 @@ impl Semaphore {
         self.try_acquire_many(1).await
     }
 
-    /// Makes one attempt to acquire several permits atomically.
+    /// Makes one attempt to acquire several permits atomically. **A busy semaphore is `Ok` too**,
+    /// so match on the [`Attempt`] before you start the work.
     ///
     /// The semaphore is busy if an earlier request is waiting, even when enough permits are free.
     ///
@@ -231,7 +233,8 @@ impl Semaphore {
         self.permits(permits).run(|held| work(PermitHeld::new(held, permits))).await
     }
 
-    /// Runs `work` with a permit if one is free, and skips it otherwise. See [`Mutex::try_run`].
+    /// Runs `work` with a permit if one is free, and skips it otherwise, like [`Mutex::try_run`].
+    /// **A busy semaphore is `Ok` too**, so check the [`Attempt`] to learn whether `work` ran.
     ///
     /// # Errors
     ///
@@ -261,7 +264,8 @@ impl Semaphore {
         self.try_run_many(1, work).await
     }
 
-    /// Runs `work` with several permits if they are free, and skips it otherwise.
+    /// Runs `work` with several permits if they are free, and skips it otherwise. **A busy
+    /// semaphore is `Ok` too**, so check the [`Attempt`] to learn whether `work` ran.
     ///
     /// # Errors
     ///

@@ -8,7 +8,8 @@ use crate::{
 };
 
 impl Mutex {
-    /// Runs `work` under the lock if the lock is free, and skips it otherwise.
+    /// Runs `work` under the lock if the lock is free, and skips it otherwise. **A busy lock is
+    /// `Ok` too**, so check the [`Attempt`] to learn whether `work` ran.
     ///
     /// This makes one attempt, like [`Mutex::try_lock`], and then continues like [`Mutex::run`].
     /// Use it for a job that is scheduled on several machines. Set [`min_hold`](Mutex::min_hold)

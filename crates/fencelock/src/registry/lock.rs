@@ -82,7 +82,8 @@ impl RegistryLock {
         self.shared.checked().map(|(names, _)| names.first())
     }
 
-    /// Tries to acquire the lock once, without waiting.
+    /// Tries to acquire the lock once, without waiting. **A busy lock is `Ok` too**, so match on
+    /// the [`Attempt`] before you start the work.
     ///
     /// # Errors
     /// See [`Mutex::try_lock`].

@@ -20,13 +20,18 @@
 //! Check [`Held::is_valid`](crate::Held::is_valid) just before the commit, and roll back if the lock
 //! is lost. Only a [fencing token](crate::fenced::sql) closes the gap between that check and the commit.
 //!
+//! **A caller that hangs up releases the lock at once**, even during a commit, because the server
+//! drops the response future. Fence the write, or spawn that future *outside* this layer, as the
+//! example does. A task that the handler spawns does not keep the lock. Put timeouts outside the
+//! task too.
+//!
 //! A waiting request keeps its ready inner service, so one busy name can exhaust an inner
 //! `ConcurrencyLimit`. To bound the number of waiters, add a limit and `LoadShed` outside this
 //! layer.
 //!
 //! Always prefix a name that is taken from a request, so that callers cannot select unrelated
-//! locks. [`LockError::status`] and [`LockError::retry_after`] suggest a response to each error. In
-//! axum, add a `HandleErrorLayer` and extract `Extension<Held>`, as `examples/axum.rs` does.
+//! locks. [`LockError::status`] and [`LockError::retry_after`] suggest a response to each error. For
+//! axum, `examples/axum.rs` has the layers that spawn and handle errors, and extracts `Held`.
 //!
 //! # Examples
 //!
@@ -44,6 +49,12 @@
 //!     let held = request.extensions().get::<Held>().cloned();
 //!     Ok::<_, std::convert::Infallible>(held.and_then(|held| held.fencing_token()))
 //! }));
+//!
+//! // The task keeps the lock until the handler has finished, even if its caller has gone.
+//! let service = service.map_future(|response| async {
+//!     tokio::spawn(response).await.expect("the handler does not panic")
+//! });
+//!
 //! assert!(service.clone().oneshot(Request::get("/invoices/42").body(())?).await?.is_some());
 //! assert!(service.oneshot(Request::get("/health").body(())?).await?.is_none());
 //! # Ok(()) }
@@ -66,7 +77,8 @@ use crate::{client::Client, primitives::Mutex};
 
 /// A layer that handles each request under a lock. See the [module documentation](self).
 ///
-/// A layer that commits a database transaction must be inside this one.
+/// A layer that commits a database transaction must be inside this one. Unless the write is fenced,
+/// spawn the request outside this layer, because a caller that hangs up releases the lock at once.
 pub struct LockLayer<F> {
     client: Client,
     name: Arc<F>,

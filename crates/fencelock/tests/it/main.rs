@@ -16,6 +16,7 @@ mod errors;
 mod failover;
 mod fenced;
 mod guards;
+mod guide;
 mod hold_limits;
 mod keeper;
 mod lone_user;

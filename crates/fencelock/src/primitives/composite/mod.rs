@@ -124,7 +124,8 @@ impl Composite {
         CompositeGuard::of(taken)
     }
 
-    /// Makes one attempt to acquire each part. If any is busy, the others are released.
+    /// Makes one attempt to acquire each part. If any is busy, the others are released. **A busy
+    /// lock is `Ok` too**, so match on the [`Attempt`] before you start the work.
     ///
     /// # Errors
     ///

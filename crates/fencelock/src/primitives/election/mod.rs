@@ -210,8 +210,9 @@ impl Election {
     /// Works like [`Election::lead`], but stops gracefully when `shutdown` completes.
     ///
     /// - A standby leaves the queue and returns `None`. It never starts `work` after the shutdown.
-    /// - A leader is asked to step down: [`Leading::revoked`] completes. The lease is renewed until
-    ///   `work` returns, and the leader then resigns.
+    /// - A leader is only asked to step down: [`Leading::revoked`] completes. **A loop in `work`
+    ///   must check [`Leading::is_revoked`], or it never ends.** The lease is renewed until `work`
+    ///   returns, and the leader then resigns.
     ///
     /// Returns the value of a `Break`, or `None` if the work returned `Continue` after the
     /// shutdown.
@@ -219,7 +220,8 @@ impl Election {
     /// `work` may be an async closure that keeps state across terms. In a spawned task it must own
     /// that state (`async move`), because the compiler cannot prove a borrowing one to be `Send`.
     /// Capture a `String` or an `Arc` instead of any reference, even a `&'static str`, or the
-    /// compiler reports that "implementation of `Send` is not general enough".
+    /// compiler reports that "implementation of `Send` is not general enough". In a method, take
+    /// `self: Arc<Self>` instead of `&self`.
     ///
     /// `shutdown` is polled by the same task as `work`, so a synchronous step delays it.
     ///

@@ -114,8 +114,10 @@ impl RwLock {
         self.reader().lock().await.map(ReadGuard::new)
     }
 
-    /// Makes one attempt to acquire a read lock. The lock is busy if a writer holds it or is
-    /// waiting.
+    /// Makes one attempt to acquire a read lock. **A busy lock is `Ok` too**, so match on the
+    /// [`Attempt`] before you start the work.
+    ///
+    /// The lock is busy if a writer holds it or is waiting.
     ///
     /// # Errors
     ///
@@ -168,7 +170,8 @@ impl RwLock {
         self.writer().lock().await.map(WriteGuard::new)
     }
 
-    /// Makes one attempt to acquire the write lock.
+    /// Makes one attempt to acquire the write lock. **A busy lock is `Ok` too**, so match on the
+    /// [`Attempt`] before you start the work.
     ///
     /// # Errors
     ///
