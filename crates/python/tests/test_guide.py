@@ -276,7 +276,8 @@ def test_locks_in_fastapi_dependencies(tmp_path: Path) -> None:
 def test_leader_gives_way_when_revoked(tmp_path: Path) -> None:
     with redis_server() as server, fencelock.connect(server.url, request_timeout=LIMIT) as locks:
         example = example_with("def lead").replace("wait=5", f"wait={LIMIT}")
-        command = [sys.executable, save(f"{example}\nlead(threading.Event())", server, tmp_path)]
+        example += "start_leader()\nthreading.Event().wait()"
+        command = [sys.executable, save(example, server, tmp_path)]
         with started(command) as first:
             term = int(first.stdout.readline().split()[-1])
             with started(command) as second:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from examples import example_with, replace_once, save
+from examples import example_with, insert_line, replace_once, save
 from servers import Redis, redis_server
 from support import LIMIT, LONG_TTL, eventually, waiting
 
@@ -48,8 +48,10 @@ class Worker:
         recipe.begin_campaign = self.begin_campaign
         spec.loader.exec_module(recipe)
 
-        self.locks: fencelock.Client = recipe.locks
-        self.thread = threading.Thread(target=recipe.lead, args=[self.stop], daemon=True)
+        self.locks = fencelock.connect(server.url)
+        self.thread = threading.Thread(
+            target=recipe.lead, args=[self.locks, self.stop], daemon=True
+        )
 
     def begin_campaign(self) -> float:
         """Returns the wait limit."""
@@ -165,9 +167,10 @@ def test_stop_leader_interrupts_only_a_standby(
     # With these times, no wait or lease ends by itself.
     times = f"ttl={LONG_TTL}, wait={LONG_TTL}"
     source = replace_once(example_with("def lead"), "ttl=10, wait=5", times)
+    source = insert_line(source, r"thread\.start", "clients.append(locks)")
     path = save(replace_once(source, "join(timeout=10)", "join()"), server, tmp_path)
-    leader = runpy.run_path(path)
-    standby = runpy.run_path(path)
+    leader = runpy.run_path(path, {"clients": []})
+    standby = runpy.run_path(path, {"clients": []})
 
     stop_leader = leader["start_leader"]()
     assert leader["leading"].wait(LIMIT)
@@ -178,5 +181,21 @@ def test_stop_leader_interrupts_only_a_standby(
     eventually(lambda: not waiting(other, "scheduler"))
 
     stop_leader()
-    with leader["locks"] as still_open:
+    with leader["clients"][0] as still_open:
         assert still_open.inspect("scheduler") is None
+
+
+def test_leads_when_started_again_after_a_stop_as_a_standby(
+    server: Redis, other: fencelock.Client, tmp_path: Path
+) -> None:
+    recipe = runpy.run_path(save(example_with("def lead"), server, tmp_path))
+    with other.lock("scheduler"):
+        stop_standby = recipe["start_leader"]()
+        eventually(lambda: waiting(other, "scheduler"))
+        stop_standby()
+
+    stop_leader = recipe["start_leader"]()
+    has_led = recipe["leading"].wait(LIMIT)
+    stop_leader()
+
+    assert has_led

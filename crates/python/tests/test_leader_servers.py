@@ -22,9 +22,9 @@ import os
 def print(*_):
     open(f"led-{os.getpid()}", "w").close()
 
-def lead(stop, campaign=lead):
+def lead(locks, stop, campaign=lead):
     open(f"started-{os.getpid()}", "w").close()
-    campaign(stop)
+    campaign(locks, stop)
 """
 
 WSGI_APP = """
