@@ -305,6 +305,9 @@ class Client(_native.Client):
           or name the lock with a function. A positional argument is matched with the wrong
           parameter there, which can lock the wrong name without any error.
 
+        With `from __future__ import annotations`, a decorated route needs FastAPI 0.123.5 or newer.
+        Older versions treat a model or a `Request` as a query parameter, and answer with 422.
+
         On Python 3.14 and later, a name with fields evaluates the function's annotations. They may
         name types that do not exist yet, but one that computes a value, such as an f-string, can
         then raise `TypeError`. Define what the annotations use first, or name the lock with a
