@@ -55,8 +55,10 @@ async fn run_to_completion(request: Request, next: Next) -> Response {
 }
 
 pub(crate) fn with_locks(routes: Router, locks: Client) -> Router {
-    let lock = LockLayer::new(locks, lock_name)
-        .configure(|mutex| mutex.wait(Duration::ZERO).class("invoice"));
+    // No caller can cancel a handler that hangs, so `max_hold` does.
+    let lock = LockLayer::new(locks, lock_name).configure(|mutex| {
+        mutex.wait(Duration::ZERO).max_hold(Duration::from_secs(30)).class("invoice")
+    });
 
     // The first layer is the outermost. The task must contain the lock, not only the handler.
     routes.layer((middleware::from_fn(run_to_completion), HandleErrorLayer::new(refuse), lock))

@@ -53,7 +53,7 @@ pub(crate) async fn example(store: &str) -> Outcome {
     });
 
     let layer = LockLayer::new(locks.clone(), lock_name)
-        .configure(|mutex| mutex.wait(Duration::from_secs(60)));
+        .configure(|mutex| mutex.wait(Duration::from_secs(60)).max_hold(Duration::from_secs(30)));
     let service = layer.layer(deposit.clone()).map_future(run_to_completion);
 
     let request = || Request::post("/accounts/7").body(());
@@ -73,7 +73,7 @@ pub(crate) async fn example(store: &str) -> Outcome {
 
     let _elsewhere = locks.mutex("account:7").lock().await?;
     let hasty = layer.configure(|mutex| mutex.wait(Duration::ZERO)).layer(deposit);
-    let response = hasty.oneshot(request()?).await;
+    let response = hasty.map_future(run_to_completion).oneshot(request()?).await;
     let status = response.err().and_then(|error| error.status());
     shown(status == Some(StatusCode::LOCKED), "a busy account returns 423")
 }

@@ -38,7 +38,7 @@ use crate::{
 /// store.disconnect(&first);
 /// assert!(first.mutex("import").try_lock().await.is_err_and(|error| error.is_unavailable()));
 /// store.reconnect(&first);
-/// assert!(first.mutex("import").try_lock().await.is_ok());
+/// assert!(first.mutex("import").try_lock().await?.granted().is_some());
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug, Default)]

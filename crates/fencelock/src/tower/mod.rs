@@ -23,11 +23,13 @@
 //! **A caller that hangs up releases the lock at once**, even during a commit, because the server
 //! drops the response future. Fence the write, or spawn that future *outside* this layer, as the
 //! example does. A task that the handler spawns does not keep the lock. Put timeouts outside the
-//! task too.
+//! task too. They then end only the caller's wait, so set [`max_hold`](crate::Mutex::max_hold) to stop
+//! a handler that hangs. The task inherits no `tracing` span or task-local value.
 //!
 //! A waiting request keeps its ready inner service, so one busy name can exhaust an inner
 //! `ConcurrencyLimit`. To bound the number of waiters, add a limit and `LoadShed` outside this
-//! layer.
+//! layer but inside the task. Otherwise a caller that hangs up frees its place while its request
+//! still waits.
 //!
 //! Always prefix a name that is taken from a request, so that callers cannot select unrelated
 //! locks. [`LockError::status`] and [`LockError::retry_after`] suggest a response to each error. For
@@ -36,6 +38,8 @@
 //! # Examples
 //!
 //! ```
+//! use std::time::Duration;
+//!
 //! use fencelock::{Held, tower::LockLayer};
 //! use http::Request;
 //! use tower::{Layer, ServiceExt, service_fn};
@@ -45,6 +49,7 @@
 //! let layer = LockLayer::new(locks, |request: &Request<()>| {
 //!     request.uri().path().strip_prefix("/invoices/").map(|id| format!("invoice:{id}"))
 //! });
+//! let layer = layer.configure(|mutex| mutex.max_hold(Duration::from_secs(30)));
 //! let service = layer.layer(service_fn(|request: Request<()>| async move {
 //!     let held = request.extensions().get::<Held>().cloned();
 //!     Ok::<_, std::convert::Infallible>(held.and_then(|held| held.fencing_token()))

@@ -182,7 +182,8 @@ impl Election {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops `work` first, then resigns in the background.
+    /// Dropping the future drops `work`, and resigns at once, in the background. See [`Mutex::run`]
+    /// for a commit that is on its way.
     ///
     /// # Examples
     ///
@@ -211,8 +212,8 @@ impl Election {
     ///
     /// - A standby leaves the queue and returns `None`. It never starts `work` after the shutdown.
     /// - A leader is only asked to step down: [`Leading::revoked`] completes. **A loop in `work`
-    ///   must check [`Leading::is_revoked`], or it never ends.** The lease is renewed until `work`
-    ///   returns, and the leader then resigns.
+    ///   must watch for that, as with [`Leading::is_revoked`], or it never ends.** The lease is
+    ///   renewed until `work` returns, and the leader then resigns.
     ///
     /// Returns the value of a `Break`, or `None` if the work returned `Continue` after the
     /// shutdown.
@@ -226,7 +227,7 @@ impl Election {
     /// `shutdown` is polled by the same task as `work`, so a synchronous step delays it.
     ///
     /// To limit a term, wrap the work in `tokio::time::timeout` and return `Continue`. To limit a
-    /// shutdown, drop this future.
+    /// shutdown, drop this future. Both can resign during a commit, so fence the leader's writes.
     ///
     /// # Errors
     ///

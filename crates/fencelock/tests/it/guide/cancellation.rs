@@ -39,7 +39,8 @@ struct App {
 async fn pay(State(app): State<App>) -> StatusCode {
     // A caller that hangs up drops this handler, but not the task.
     let task = tokio::spawn(async move {
-        let invoice = app.locks.mutex("invoice:42").wait(Duration::from_secs(30));
+        let invoice = app.locks.mutex("invoice:42").wait(Duration::from_secs(5));
+        let invoice = invoice.max_hold(Duration::from_secs(30));
         invoice.run(|held| app.database.add_and_commit(held)).await
     });
 
