@@ -7,11 +7,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 import fencelock
 from examples import example_with, insert_line, replace_once, save
+from fencelock import testing
 from servers import Redis, redis_server
 from support import LIMIT, LONG_TTL, eventually, waiting
 
@@ -167,10 +169,12 @@ def test_stop_leader_interrupts_only_a_standby(
     # With these times, no wait or lease ends by itself.
     times = f"ttl={LONG_TTL}, wait={LONG_TTL}"
     source = replace_once(example_with("def lead"), "ttl=10, wait=5", times)
-    source = insert_line(source, r"thread\.start", "clients.append(locks)")
-    path = save(replace_once(source, "join(timeout=10)", "join()"), server, tmp_path)
-    leader = runpy.run_path(path, {"clients": []})
-    standby = runpy.run_path(path, {"clients": []})
+    source = replace_once(source, "join(timeout=10)", "join()")
+    standby = runpy.run_path(save(source, server, tmp_path))
+
+    # This line raises `Closed` if the leader's client was closed before its thread ended.
+    source = insert_line(source, "is_alive", 'assert locks.inspect("scheduler") is None')
+    leader = runpy.run_path(save(source, server, tmp_path))
 
     stop_leader = leader["start_leader"]()
     assert leader["leading"].wait(LIMIT)
@@ -181,8 +185,21 @@ def test_stop_leader_interrupts_only_a_standby(
     eventually(lambda: not waiting(other, "scheduler"))
 
     stop_leader()
-    with leader["clients"][0] as still_open:
-        assert still_open.inspect("scheduler") is None
+    assert other.inspect("scheduler") is None
+
+
+def test_leads_on_a_test_store_and_closes_its_client(server: Redis, tmp_path: Path) -> None:
+    recipe = runpy.run_path(save(example_with("def lead"), server, tmp_path))
+    client = testing.TestStore().client()
+    with mock.patch("fencelock.connect", return_value=client):
+        stop_leader = recipe["start_leader"]()
+
+    assert recipe["leading"].wait(LIMIT)
+    assert client.inspect("scheduler") is not None
+
+    stop_leader()
+    with pytest.raises(fencelock.Closed):
+        client.inspect("scheduler")
 
 
 def test_leads_when_started_again_after_a_stop_as_a_standby(
