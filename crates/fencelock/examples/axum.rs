@@ -30,10 +30,12 @@ async fn main() -> Outcome {
 
 /// Returns the name of the lock that a request needs, if any.
 fn lock_name(request: &Request) -> Option<String> {
-    let id = request.uri().path().strip_prefix("/invoices/")?;
+    // Parsing gives `/invoices/42` and `/invoices/042` the same lock.
+    let id: u64 = request.uri().path().strip_prefix("/invoices/")?.parse().ok()?;
     Some(format!("invoice:{id}"))
 }
 
+/// Without a lock there is no `Held`, so axum refuses a request whose ID was not a number.
 async fn pay(Extension(held): Extension<Held>) -> String {
     let token = held.fencing_token().map_or(0, u64::from);
     format!("paid under fencing token {token}")
@@ -78,6 +80,12 @@ pub(crate) async fn example(store: &str) -> Outcome {
     let busy = post_to(address, "/invoices/42").await?;
     let is_locked = busy.starts_with("HTTP/1.1 423") && busy.contains("retry-after: 1");
     shown(is_locked, "an invoice that is being paid elsewhere is locked")?;
+
+    let padded = post_to(address, "/invoices/042").await?;
+    shown(padded.starts_with("HTTP/1.1 423"), "another spelling of its ID is locked too")?;
+
+    let encoded = post_to(address, "/invoices/%342").await?;
+    shown(encoded.starts_with("HTTP/1.1 500"), "a request without a lock is not handled")?;
 
     let other = post_to(address, "/invoices/43").await?;
     shown(other.starts_with("HTTP/1.1 200"), "other invoices are not locked")?;

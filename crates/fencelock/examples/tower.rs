@@ -19,10 +19,14 @@ async fn main() -> Outcome {
     example(&store).await
 }
 
+/// The lock and the handler share this, so they agree that `/accounts/07` is account 7.
+fn account_id(request: &Request<()>) -> Option<u64> {
+    request.uri().path().strip_prefix("/accounts/")?.parse().ok()
+}
+
 /// Returns the name of the lock that a request needs, if any.
 fn lock_name(request: &Request<()>) -> Option<String> {
-    let id = request.uri().path().strip_prefix("/accounts/")?;
-    Some(format!("account:{id}"))
+    account_id(request).map(|id| format!("account:{id}"))
 }
 
 /// Completes a response in a task. Otherwise a caller that gives up would cancel it, which releases
@@ -35,14 +39,17 @@ async fn run_to_completion<T: Send + 'static>(
 
 pub(crate) async fn example(store: &str) -> Outcome {
     let locks = fencelock::connect(store).await?;
-    let balances = Arc::new(Mutex::new(BTreeMap::<String, u64>::new()));
+    let balances = Arc::new(Mutex::new(BTreeMap::<u64, u64>::new()));
 
     // This read-modify-write loses updates unless requests run one at a time.
     let accounts = Arc::clone(&balances);
     let deposit = service_fn(move |request: Request<()>| {
         let accounts = Arc::clone(&accounts);
         async move {
-            let account = request.uri().path().to_owned();
+            let Some(account) = account_id(&request) else {
+                return Ok(false);
+            };
+
             let balance = accounts.lock().await.get(&account).copied().unwrap_or(0);
             tokio::task::yield_now().await;
             accounts.lock().await.insert(account, balance + 1);
@@ -68,7 +75,7 @@ pub(crate) async fn example(store: &str) -> Outcome {
         all_locked &= was_locked;
     }
 
-    let balance = balances.lock().await.get("/accounts/7").copied();
+    let balance = balances.lock().await.get(&7).copied();
     shown(all_locked && balance == Some(20), "all 20 concurrent deposits were applied")?;
 
     let _elsewhere = locks.mutex("account:7").lock().await?;

@@ -31,6 +31,9 @@
 //! layer but inside the task. Otherwise a caller that hangs up frees its place while its request
 //! still waits.
 //!
+//! Build the name from the *parsed* ID, because `/invoices/42` and `/invoices/042` can reach the
+//! same row. A request without a name runs without a lock, so make the handler require `Held`.
+//!
 //! Always prefix a name that is taken from a request, so that callers cannot select unrelated
 //! locks. [`LockError::status`] and [`LockError::retry_after`] suggest a response to each error. For
 //! axum, `examples/axum.rs` has the layers that spawn and handle errors, and extracts `Held`.
@@ -47,7 +50,8 @@
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let locks = fencelock::connect("memory:").await?;
 //! let layer = LockLayer::new(locks, |request: &Request<()>| {
-//!     request.uri().path().strip_prefix("/invoices/").map(|id| format!("invoice:{id}"))
+//!     let id: u64 = request.uri().path().strip_prefix("/invoices/")?.parse().ok()?;
+//!     Some(format!("invoice:{id}"))
 //! });
 //! let layer = layer.configure(|mutex| mutex.max_hold(Duration::from_secs(30)));
 //! let service = layer.layer(service_fn(|request: Request<()>| async move {
