@@ -10,7 +10,8 @@ struct Scheduler {
 }
 
 impl Scheduler {
-    // With `&self`, the work would capture a reference, and `tokio::spawn` would not compile.
+    // The work must own what it captures, so this takes `Arc<Self>` instead of `&self`. Otherwise
+    // `tokio::spawn` fails with "implementation of `Send` is not general enough".
     async fn lead(self: Arc<Self>, shutdown: impl Future) -> Result<(), fencelock::Error> {
         let election = self.locks.election("scheduler");
         let address = self.address.clone();
