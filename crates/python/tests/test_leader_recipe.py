@@ -169,12 +169,10 @@ def test_stop_leader_interrupts_only_a_standby(
     # With these times, no wait or lease ends by itself.
     times = f"ttl={LONG_TTL}, wait={LONG_TTL}"
     source = replace_once(example_with("def lead"), "ttl=10, wait=5", times)
-    source = replace_once(source, "join(timeout=10)", "join()")
-    standby = runpy.run_path(save(source, server, tmp_path))
-
-    # This line raises `Closed` if the leader's client was closed before its thread ended.
-    source = insert_line(source, "is_alive", 'assert locks.inspect("scheduler") is None')
-    leader = runpy.run_path(save(source, server, tmp_path))
+    source = insert_line(source, r"thread\.start", "clients.append(locks)")
+    path = save(replace_once(source, "join(timeout=10)", "join()"), server, tmp_path)
+    leader = runpy.run_path(path, {"clients": []})
+    standby = runpy.run_path(path, {"clients": []})
 
     stop_leader = leader["start_leader"]()
     assert leader["leading"].wait(LIMIT)
@@ -185,21 +183,8 @@ def test_stop_leader_interrupts_only_a_standby(
     eventually(lambda: not waiting(other, "scheduler"))
 
     stop_leader()
-    assert other.inspect("scheduler") is None
-
-
-def test_leads_on_a_test_store_and_closes_its_client(server: Redis, tmp_path: Path) -> None:
-    recipe = runpy.run_path(save(example_with("def lead"), server, tmp_path))
-    client = testing.TestStore().client()
-    with mock.patch("fencelock.connect", return_value=client):
-        stop_leader = recipe["start_leader"]()
-
-    assert recipe["leading"].wait(LIMIT)
-    assert client.inspect("scheduler") is not None
-
-    stop_leader()
-    with pytest.raises(fencelock.Closed):
-        client.inspect("scheduler")
+    with leader["clients"][0] as still_open:
+        assert still_open.inspect("scheduler") is None
 
 
 def test_leads_when_started_again_after_a_stop_as_a_standby(
@@ -216,3 +201,23 @@ def test_leads_when_started_again_after_a_stop_as_a_standby(
     stop_leader()
 
     assert has_led
+
+
+def test_leads_at_each_start_on_a_test_store(server: Redis, tmp_path: Path) -> None:
+    recipe = runpy.run_path(save(example_with("def lead"), server, tmp_path))
+    store = testing.TestStore()
+    observer = store.client()
+
+    with mock.patch("fencelock.connect", lambda url: store.client()):
+        with observer.lock("scheduler"):
+            stop_standby = recipe["start_leader"]()
+            eventually(lambda: waiting(observer, "scheduler"))
+            stop_standby()
+
+        stop_leader = recipe["start_leader"]()
+
+    assert recipe["leading"].wait(LIMIT)
+    holder = observer.inspect("scheduler")
+    stop_leader()
+
+    assert holder is not None
