@@ -22,9 +22,11 @@
 //!
 //! **A caller that hangs up releases the lock at once**, even during a commit, because the server
 //! drops the response future. Fence the write, or spawn that future *outside* this layer, as the
-//! example does. A task that the handler spawns does not keep the lock. Put timeouts outside the
-//! task too. They then end only the caller's wait, so set [`max_hold`](crate::Mutex::max_hold) to stop
-//! a handler that hangs. The task inherits no `tracing` span or task-local value.
+//! example does. A task that the handler spawns does not keep the lock.
+//!
+//! Put timeouts outside the task that contains this layer, where they end only the caller's wait. To
+//! stop a handler that hangs, set [`max_hold`](crate::Mutex::max_hold) well above your slowest
+//! transaction. The task inherits no `tracing` span or task-local value.
 //!
 //! A waiting request keeps its ready inner service, so one busy name can exhaust an inner
 //! `ConcurrencyLimit`. To bound the number of waiters, add a limit and `LoadShed` outside this
@@ -55,6 +57,7 @@
 //! });
 //! let layer = layer.configure(|mutex| mutex.max_hold(Duration::from_secs(30)));
 //! let service = layer.layer(service_fn(|request: Request<()>| async move {
+//!     // A handler that writes must refuse the request if this is `None`.
 //!     let held = request.extensions().get::<Held>().cloned();
 //!     Ok::<_, std::convert::Infallible>(held.and_then(|held| held.fencing_token()))
 //! }));
@@ -121,7 +124,7 @@ impl<F> LockLayer<F> {
     /// # use fencelock::tower::LockLayer;
     /// # use std::time::Duration;
     /// # fn example(locks: fencelock::Client) {
-    /// let layer = LockLayer::new(locks, |path: &String| Some(path.clone()))
+    /// let layer = LockLayer::new(locks, |id: &u64| Some(format!("invoice:{id}")))
     ///     .configure(|mutex| mutex.wait(Duration::from_secs(1)).max_hold(Duration::from_secs(20)));
     /// # }
     /// ```

@@ -182,8 +182,8 @@ impl Election {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops `work`, and resigns at once, in the background. See [`Mutex::run`]
-    /// for a commit that is on its way.
+    /// Dropping the future drops `work`, and resigns at once, in the background. As with
+    /// [`Mutex::run`], a `COMMIT` that was already sent can take effect during the next term.
     ///
     /// # Examples
     ///
