@@ -208,7 +208,7 @@ def test_leads_at_each_start_on_a_test_store(server: Redis, tmp_path: Path) -> N
     store = testing.TestStore()
     observer = store.client()
 
-    with mock.patch("fencelock.connect", lambda url: store.client()):
+    with mock.patch("fencelock.connect", side_effect=lambda url: store.client()):
         with observer.lock("scheduler"):
             stop_standby = recipe["start_leader"]()
             eventually(lambda: waiting(observer, "scheduler"))
