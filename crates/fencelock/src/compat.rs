@@ -5,7 +5,7 @@ use std::time::Duration;
 use fencelock_core::{LossReason, Moment};
 
 use crate::{
-    guard::Guard,
+    guard::{Guard, Held},
     primitives::{
         Barrier, Latch, Mutex, Observation, Permit, ReadGuard, Reentrant, ReentrantGuard, RwLock,
         Semaphore, WriteGuard,
@@ -45,6 +45,16 @@ macro_rules! guard_aliases {
 
 lock_aliases!(Mutex, RwLock, Semaphore, Reentrant, Latch, Barrier);
 guard_aliases!(Guard, ReadGuard, WriteGuard, Permit, ReentrantGuard);
+
+impl Guard {
+    #[doc(hidden)]
+    pub async fn run_adopted<Fut: Future>(
+        self,
+        work: impl FnOnce(Held) -> Fut,
+    ) -> Result<Fut::Output, Error> {
+        self.run(work).await
+    }
+}
 
 impl Error {
     #[doc(hidden)]

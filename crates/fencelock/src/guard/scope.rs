@@ -115,15 +115,6 @@ where
 }
 
 impl Guard {
-    /// Continues like [`Mutex::run`](crate::Mutex::run), for a binding that has adopted a lease.
-    #[doc(hidden)]
-    pub async fn run_adopted<Fut: Future>(
-        self,
-        work: impl FnOnce(Held) -> Fut,
-    ) -> Result<Fut::Output, Error> {
-        run(self, work).await
-    }
-
     /// Keeps what remains of a lost lease until this guard is released or dropped, as scoped work
     /// does, for a caller that stops its work itself. Check validity after this call.
     #[doc(hidden)]

@@ -72,6 +72,23 @@ async fn run_span_contains_the_acquire_and_the_work() {
 }
 
 #[tokio::test]
+async fn run_span_of_a_guard_contains_only_the_work() {
+    install();
+    let sim = Simulation::connected().await;
+    let guard = sim.mutex("span:guard run").lock().await.unwrap();
+    let fencing_token = u64::from(guard.fencing_token().unwrap());
+
+    let work = |_| async { tracing::Span::current().metadata().map(|span| span.name()) };
+    let inside = guard.run(work).await.unwrap();
+
+    let run = only("span:guard run", "fencelock.run");
+    assert_eq!(inside, Some("fencelock.run"));
+    assert_eq!(field(&run, "outcome"), "done");
+    assert_eq!(field(&run, "fencing"), fencing_token.to_string());
+    assert_eq!(only("span:guard run", "fencelock.acquire").parent, None);
+}
+
+#[tokio::test]
 async fn only_exclusive_locks_record_a_fencing_token() {
     install();
     let sim = Simulation::connected().await;

@@ -22,6 +22,7 @@ impl Lock {
             Method::TryRun => return self.try_run(work).await,
             Method::RunRecoverable => return self.run_recoverable(work).await,
             Method::RunStream => return self.run_stream(work).await,
+            Method::GuardRun => return self.guard_run(work).await,
         };
 
         if let Some(guard) = guard {
@@ -94,6 +95,13 @@ impl Lock {
                 lock.lead("", one_term).await
             }
         }
+    }
+
+    async fn guard_run(&self, work: Work<'_>) -> Result<(), Error> {
+        let Self::Mutex(lock) = self else { unreachable!("only a mutex's guard has `run`") };
+
+        let guard = lock.lock().await?;
+        guard.run(|it| work(Handle::View(it))).await
     }
 
     async fn try_run(&self, work: Work<'_>) -> Result<(), Error> {

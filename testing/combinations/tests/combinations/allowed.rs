@@ -81,6 +81,7 @@ fn has_method(primitive: Primitive, method: Method) -> bool {
         Method::TryLock => primitive != Election,
         Method::Enqueue => !matches!(primitive, AcrossSlots | AllOf | Election | Registry),
         Method::TryRun => matches!(primitive, Mutex | Set | Semaphore | Registry),
+        Method::GuardRun => matches!(primitive, Mutex | Set),
         Method::RunRecoverable => !matches!(primitive, Election | Registry),
         Method::RunStream => !matches!(primitive, AcrossSlots | Election | Registry),
     }

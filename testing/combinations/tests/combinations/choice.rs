@@ -57,6 +57,7 @@ choices! {
         TryRun,
         RunRecoverable,
         RunStream,
+        GuardRun,
     }
 
     Order {

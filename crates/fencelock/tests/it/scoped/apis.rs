@@ -22,6 +22,7 @@ pub(crate) enum MutexApi {
     Stream,
     TryStream,
     Guard,
+    GuardRun,
     Thread,
     ThreadRun,
     /// Runs the step while producing the second of three items.
@@ -31,11 +32,12 @@ pub(crate) enum MutexApi {
     ThreadRunInTask,
 }
 
-pub(crate) const MUTEX_APIS: [MutexApi; 9] = [
+pub(crate) const MUTEX_APIS: [MutexApi; 10] = [
     MutexApi::Run,
     MutexApi::Stream,
     MutexApi::TryStream,
     MutexApi::Guard,
+    MutexApi::GuardRun,
     MutexApi::Thread,
     MutexApi::ThreadRun,
     MutexApi::ThreadIter,
@@ -134,6 +136,10 @@ impl MutexApi {
                     Err(error) => Err(error).into(),
                 }
             }),
+            Self::GuardRun => {
+                let run = async { mutex.lock().await?.run(|_held| async { step() }).await };
+                runtime().block_on(run).into()
+            }
             Self::Thread => guarded(&threads, step),
             Self::ThreadRun => threads.run(|_held| step()).into(),
             Self::ThreadIter => {
