@@ -40,6 +40,7 @@ mod sharing;
 mod support;
 mod tickets;
 mod tower;
+mod tower_tasks;
 mod ttl;
 mod validity;
 mod waiting;

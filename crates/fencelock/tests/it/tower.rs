@@ -179,6 +179,31 @@ async fn invalid_name_is_400() {
     assert_eq!(error.status(), Some(StatusCode::BAD_REQUEST));
 }
 
+#[tokio::test]
+async fn missing_name_is_400_if_one_is_required() {
+    let service = service_fn(|_: Request<()>| -> Ready<Result<(), Infallible>> {
+        panic!("the inner service must not be called")
+    });
+    let service = LockLayer::new(locks().await, name).require_name().layer(service);
+
+    let error = service.oneshot(request("/")).await.unwrap_err();
+
+    assert!(matches!(error, LockError::Name(_)), "{error}");
+    assert_eq!(error.status(), Some(StatusCode::BAD_REQUEST));
+}
+
+#[tokio::test]
+async fn request_with_a_required_name_runs_under_its_lock() {
+    let service = service_fn(|request: Request<()>| async move {
+        Ok::<_, Infallible>(request.extensions().get::<Held>().is_some_and(Held::is_valid))
+    });
+    let service = LockLayer::new(locks().await, name).require_name().layer(service);
+
+    let was_locked = service.oneshot(request("/job")).await.unwrap();
+
+    assert!(was_locked);
+}
+
 /// A service that allows one call per successful `poll_ready`, and only on the same instance.
 #[derive(Default)]
 struct Strict {
