@@ -10,7 +10,7 @@ import pytest
 from .exclusions import EXCLUSIONS
 from .programs import LOOPS
 
-ON_BOTH_LOOPS = {"test_asyncio", "windows.test_loops"}
+ON_BOTH_LOOPS = {"test_asyncio", "test_cancelled_thread", "windows.test_loops"}
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -1,0 +1,78 @@
+"""`Client.locked` beside the decorator of a task queue, whose workers call what it registered."""
+
+import functools
+import uuid
+from collections.abc import Callable
+
+import pytest
+
+import fencelock
+
+# The default tests collect this module without the queues, so each function imports its own.
+pytestmark = pytest.mark.needs_extended
+
+
+def celery_task(function: Callable) -> Callable:
+    from celery import Celery
+
+    return Celery(broker="memory://", set_as_current=False).task(shared=False)(function)
+
+
+def celery_shared_task(function: Callable) -> Callable:
+    from celery import shared_task
+
+    # Every application in the process gets this task, so its name must be new.
+    return shared_task(name=uuid.uuid4().hex)(function)
+
+
+def dramatiq_actor(function: Callable) -> Callable:
+    from dramatiq import actor
+    from dramatiq.brokers.stub import StubBroker
+
+    return actor(function, broker=StubBroker())
+
+
+def huey_task(function: Callable) -> Callable:
+    from huey import MemoryHuey, crontab
+
+    return MemoryHuey().periodic_task(crontab())(function)
+
+
+def traced_celery_task(function: Callable) -> Callable:
+    task = celery_task(function)
+    return functools.wraps(task)(lambda: task())
+
+
+with_each_queue = pytest.mark.parametrize(
+    "register", [celery_task, celery_shared_task, traced_celery_task, dramatiq_actor, huey_task]
+)
+
+
+def report() -> None:
+    """Stands for the work."""
+
+
+@with_each_queue
+def test_locked_above_a_task_warns(register: Callable, caplog: pytest.LogCaptureFixture) -> None:
+    fencelock.connect("memory:").locked("nightly")(register(report))
+
+    assert caplog.text.count("put `locked` below") == 1
+    assert "nightly" in caplog.text
+
+
+@with_each_queue
+def test_locked_below_a_task_is_quiet(register: Callable, caplog: pytest.LogCaptureFixture) -> None:
+    register(fencelock.connect("memory:").locked("nightly")(report))
+
+    assert "put `locked` below" not in caplog.text
+
+
+def test_direct_call_of_a_wrapped_task_still_has_the_lock() -> None:
+    locks = fencelock.connect("memory:")
+
+    @locks.locked("nightly")
+    @celery_task
+    def is_locked() -> bool:
+        return locks.inspect("nightly") is not None
+
+    assert is_locked()
