@@ -6,7 +6,7 @@
 //! the token is a `BIGINT`.
 //!
 //! A caller that hangs up cancels the handler, which releases the lock at once. The fence keeps that
-//! safe. A handler without one must spawn its whole `run`, as the same guide shows.
+//! safe. A handler without one must spawn `Guard::run`, as the same guide shows.
 //!
 //! `axum.rs` uses `LockLayer` to take the lock and choose the status for a whole router.
 //!

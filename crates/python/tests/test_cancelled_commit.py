@@ -28,6 +28,8 @@ SELECT pg_advisory_lock(1);
 """
 
 TRANSACTION = """
+import asyncio
+
 import psycopg
 
 def add_to_balance(held, pk):
@@ -37,20 +39,31 @@ def add_to_balance(held, pk):
         held.check()
 """
 
+PLAIN_BLOCK = """
+async def deposit(pk):
+    async with locks.lock(f"account:{pk}") as held:
+        await asyncio.to_thread(add_to_balance, held, pk)
+"""
+
 DJANGO_PROJECT = """
 from pathlib import Path
 
+from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.asgi import get_asgi_application
 from django.http import HttpResponse
 from django.urls import path
 
 async def view(request):
+    task = asyncio.create_task(deposit(1))
     try:
-        await deposit(1)
+        await asyncio.wait([task])
     except asyncio.CancelledError:
+        # The deposit can delay its cancellation, so report when that has reached it.
+        task.cancel()
+        await asyncio.sleep(0)
         Path("cancelled").touch()
-        raise
+    await task
     return HttpResponse()
 
 settings.configure(ALLOWED_HOSTS=["*"], ROOT_URLCONF=__name__)
@@ -60,8 +73,8 @@ urlpatterns = [path("", view)]
 
 REQUEST = b"POST / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n"
 
-with_and_without_shield = pytest.mark.parametrize(
-    ("is_shielded", "expected"), [(True, 2), (False, 1)], ids=["recipe", "control"]
+with_recipe_and_control = pytest.mark.parametrize(
+    ("is_recipe", "expected"), [(True, 2), (False, 1)], ids=["recipe", "control"]
 )
 
 
@@ -77,6 +90,9 @@ class Bank:
 
     def is_committing(self) -> bool:
         return self.blocked_transactions() == 1
+
+    def is_unlocked(self) -> bool:
+        return self.locks.inspect("account:1") is None
 
     def has_second_depositor(self) -> bool:
         """Returns whether it waits for the lock, or has read the balance and waits for the row."""
@@ -108,31 +124,34 @@ def bank(postgres_url: str, locks: fencelock.Client) -> Iterator[Bank]:
         db.execute("DROP TABLE bank; DROP FUNCTION await_test")
 
 
-def recipe(postgres_url: str, *, is_shielded: bool) -> str:
-    source = example_with("asyncio.shield")
+def recipe(postgres_url: str, *, is_recipe: bool) -> str:
+    source = example_with("async def deposit(")
     source = replace_once(source, "wait=5, max_hold=30", f"wait={LIMIT}, max_hold={LONG_TTL}")
-    if not is_shielded:
-        source = replace_once(source, "asyncio.shield(task)", "task")
+    if not is_recipe:
+        source += PLAIN_BLOCK
     return source + TRANSACTION.format(url=postgres_url)
 
 
-@with_and_without_shield
-def test_cancelled_caller_loses_an_update_unless_shielded(
-    bank: Bank, postgres_url: str, server: Redis, tmp_path: Path, is_shielded: bool, expected: int
+@with_recipe_and_control
+def test_cancelled_caller_loses_no_update(
+    bank: Bank, postgres_url: str, server: Redis, tmp_path: Path, is_recipe: bool, expected: int
 ) -> None:
-    example = runpy.run_path(save(recipe(postgres_url, is_shielded=is_shielded), server, tmp_path))
+    example = runpy.run_path(save(recipe(postgres_url, is_recipe=is_recipe), server, tmp_path))
 
     async def main() -> None:
         first = asyncio.create_task(example["deposit"](1))
         await eventually_async(bank.is_committing)
         first.cancel()  # This is what a timeout does.
-        with pytest.raises(asyncio.CancelledError):
-            await first
+        if not is_recipe:
+            await eventually_async(bank.is_unlocked)
 
         second = asyncio.create_task(example["deposit"](1))
         await eventually_async(bank.has_second_depositor)
         bank.allow_commits()
         await second
+
+        with pytest.raises(asyncio.CancelledError):
+            await first
 
     with example["locks"]:
         asyncio.run(main())
@@ -141,11 +160,13 @@ def test_cancelled_caller_loses_an_update_unless_shielded(
 
 
 @pytest.mark.needs_extended
-@with_and_without_shield
-def test_hang_up_on_a_django_view_loses_an_update_unless_shielded(
-    bank: Bank, postgres_url: str, server: Redis, tmp_path: Path, is_shielded: bool, expected: int
+@with_recipe_and_control
+def test_hang_up_on_a_django_view_loses_no_update(
+    bank: Bank, postgres_url: str, server: Redis, tmp_path: Path, is_recipe: bool, expected: int
 ) -> None:
-    save(recipe(postgres_url, is_shielded=is_shielded) + DJANGO_PROJECT, server, tmp_path)
+    source = recipe(postgres_url, is_recipe=is_recipe)
+    source = replace_once(source, "(add_to_balance, pk)", "(add_to_balance, pk, via=sync_to_async)")
+    save(source + DJANGO_PROJECT, server, tmp_path)
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
         command = [sys.executable, "-m", "uvicorn", f"--fd={listener.fileno()}", "example:app"]
@@ -154,6 +175,8 @@ def test_hang_up_on_a_django_view_loses_an_update_unless_shielded(
                 first.sendall(REQUEST)
                 eventually(bank.is_committing)
             eventually((tmp_path / "cancelled").exists)
+            if not is_recipe:
+                eventually(bank.is_unlocked)
 
             with socket.create_connection(listener.getsockname(), LIMIT) as second:
                 second.sendall(REQUEST)
@@ -162,6 +185,6 @@ def test_hang_up_on_a_django_view_loses_an_update_unless_shielded(
                 with second.makefile("rb") as response:
                     assert response.readline() == b"HTTP/1.1 200 OK\r\n"
 
-            eventually(lambda: bank.locks.inspect("account:1") is None)
+            eventually(bank.is_unlocked)
 
     assert bank.balance() == expected

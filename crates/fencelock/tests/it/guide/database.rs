@@ -1,5 +1,7 @@
 //! An account in PostgreSQL whose commits the test can hold up.
 
+use std::sync::OnceLock;
+
 use fencelock::Held;
 use fencelock_testkit::Postgres;
 use tokio_postgres::{Client, Error, NoTls};
@@ -7,6 +9,7 @@ use tokio_postgres::{Client, Error, NoTls};
 /// The trigger runs during `COMMIT`, and waits while the test has the advisory lock.
 const SET_UP: &str = "
     CREATE TABLE account AS SELECT 0::bigint AS balance;
+    CREATE TABLE payments (invoice bigint, request_id text);
     CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
         AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
     CREATE CONSTRAINT TRIGGER pause AFTER UPDATE ON account INITIALLY DEFERRED
@@ -16,6 +19,7 @@ const SET_UP: &str = "
 pub(super) struct Database {
     server: Postgres,
     control: Client,
+    first_payer: OnceLock<Held>,
 }
 
 impl Database {
@@ -25,23 +29,44 @@ impl Database {
         let control = connect(&server).await;
 
         control.batch_execute(SET_UP).await.unwrap();
-        Self { server, control }
+        Self { server, control, first_payer: OnceLock::new() }
     }
 
     pub(super) async fn allow_commits(&self) {
         self.control.batch_execute("SELECT pg_advisory_unlock(1)").await.unwrap();
     }
 
+    pub(super) async fn has_payment(&self, request_id: &str) -> Result<bool, Error> {
+        let query = "SELECT FROM payments WHERE request_id = $1";
+        let payments = self.control.query(query, &[&request_id]).await?;
+        Ok(!payments.is_empty())
+    }
+
     /// Adds 1 to the balance without fencing, and commits inside the lock.
-    pub(super) async fn add_and_commit(&self, held: Held) -> Result<(), Error> {
+    pub(super) async fn add_payment(
+        &self,
+        invoice: u64,
+        request_id: &str,
+        held: Held,
+    ) -> Result<(), Error> {
+        self.first_payer.get_or_init(|| held.clone());
+
         let mut connection = connect(&self.server).await;
         let transaction = connection.transaction().await?;
 
         let balance: i64 = transaction.query_one("SELECT balance FROM account", &[]).await?.get(0);
         transaction.execute("UPDATE account SET balance = $1", &[&(balance + 1)]).await?;
 
+        let insert = "INSERT INTO payments VALUES ($1, $2)";
+        transaction.execute(insert, &[&invoice.cast_signed(), &request_id]).await?;
+
         assert!(held.is_valid());
         transaction.commit().await
+    }
+
+    /// Returns the lock under which the first payment began.
+    pub(super) fn first_payer(&self) -> &Held {
+        self.first_payer.get().expect("a payment has begun")
     }
 
     pub(super) async fn balance(&self) -> i64 {

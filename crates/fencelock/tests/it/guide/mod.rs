@@ -4,6 +4,7 @@ mod busy;
 mod cancellation;
 mod database;
 mod leader;
+mod payment;
 
 const GUIDE: &str = include_str!("../../../../../docs/guide/rust.md");
 
