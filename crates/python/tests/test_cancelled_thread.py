@@ -11,7 +11,7 @@ from unittest import mock
 
 import anyio
 import pytest
-from asgiref.sync import sync_to_async
+from asgiref.sync import async_to_sync, sync_to_async
 
 from fencelock import Guard, Lock
 from fencelock.testing import TestStore
@@ -222,7 +222,9 @@ def test_thread_that_starts_after_the_cancellation_does_nothing(account: Account
     async def main() -> None:
         task = asyncio.create_task(account.lock.run_in_thread(account.transaction, via=stall))
         await eventually_async(lambda: late_work)
+
         await cancel(task)
+        await finish_other_tasks()
 
     asyncio.run(main())
     late_work[0]()
@@ -284,6 +286,33 @@ def test_commit_keeps_its_lock_after_anyio_has_cancelled_the_caller(
 
     assert asyncio.run(main()) == is_safe
     eventually(account.is_free)
+
+
+def test_cancellation_does_not_reach_a_coroutine_that_the_work_calls(account: Account) -> None:
+    has_begun = asyncio.Event()
+    may_continue = asyncio.Event()
+
+    async def notify() -> None:
+        has_begun.set()
+        await may_continue.wait()
+
+    def work(held: Guard) -> None:
+        async_to_sync(notify)()  # Django does this for a signal's async receiver.
+        account.transaction(held)
+
+    async def main() -> None:
+        task = asyncio.create_task(account.lock.run_in_thread(work, via=sync_to_async))
+        await has_begun.wait()
+        await cancel(task)
+
+        may_continue.set()
+        await task
+
+    account.may_commit.set()
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(main())
+
+    assert account.commits == 1
 
 
 @beside(shielded_block)
