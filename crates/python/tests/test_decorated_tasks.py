@@ -57,7 +57,7 @@ def test_locked_above_a_task_warns(register: Callable, caplog: pytest.LogCapture
     fencelock.connect("memory:").locked("nightly")(register(report))
 
     assert caplog.text.count("put `locked` below") == 1
-    assert "nightly" in caplog.text
+    assert "task `report`" in caplog.text
 
 
 @with_each_queue
