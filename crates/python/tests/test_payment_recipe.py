@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.needs_extended, pytest.mark.needs_postgres]
 # Without a primary key, only the handler can keep a payment from being stored twice.
 TABLES = """
 CREATE TABLE wallets AS SELECT 1 AS id, 0 AS balance, 0::bigint AS fence;
-CREATE TABLE payments (request_id text);
+CREATE TABLE payments (wallet integer, request_id text);
 """
 
 

@@ -36,9 +36,9 @@ impl Database {
         self.control.batch_execute("SELECT pg_advisory_unlock(1)").await.unwrap();
     }
 
-    pub(super) async fn has_payment(&self, request_id: &str) -> Result<bool, Error> {
-        let query = "SELECT FROM payments WHERE request_id = $1";
-        let payments = self.control.query(query, &[&request_id]).await?;
+    pub(super) async fn has_payment(&self, invoice: u64, request_id: &str) -> Result<bool, Error> {
+        let query = "SELECT FROM payments WHERE invoice = $1 AND request_id = $2";
+        let payments = self.control.query(query, &[&invoice.cast_signed(), &request_id]).await?;
         Ok(!payments.is_empty())
     }
 

@@ -38,7 +38,7 @@ async fn pay(
 
     let payment = guard.run(move |held| async move {
         // An earlier attempt can have committed after its caller had gone.
-        if database.has_payment(&request_id).await? {
+        if database.has_payment(invoice, &request_id).await? {
             return Ok(());
         }
         // One transaction stores the payment and its ID, and commits if `held.is_valid()`.
