@@ -200,6 +200,25 @@ fn stray_characters_in_a_prefix_or_fence_key_warn() {
     assert_eq!(warnings(Dialect::RedislockFenced, "app", "?fence_key=*:n%20"), Some(1));
 }
 
+#[test]
+fn frequent_warning_is_bounded_and_leaves_room_for_another() {
+    // This uses up a warning that other tests expect.
+    fencelock_testkit::in_own_process(|| {
+        let traced = Traced::default();
+        let _guard = set_default(traced.clone());
+        let builder = |url: &str| RedisStore::builder(url.parse().expect("a URL"));
+
+        for number in 0..100 {
+            builder("redis://127.0.0.1:7").prefix(format!("{number} ")).build().expect("valid");
+        }
+        let unverified = builder("rediss://127.0.0.1:7").danger_accept_invalid_certificates();
+        unverified.build().expect("valid");
+
+        assert_eq!(traced.of("WARN fencelock_redis::prefix").len(), 64);
+        assert_eq!(traced.of("WARN fencelock_redis::tls").len(), 1);
+    });
+}
+
 /// A stand-in gives Garnet's `INFO`, because no package has that server.
 #[tokio::test]
 async fn garnet_warns_once() {

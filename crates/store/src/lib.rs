@@ -40,6 +40,8 @@ pub mod transactional;
 #[doc(hidden)]
 pub mod url_duration;
 mod wakeup;
+#[doc(hidden)]
+pub mod warn_once;
 
 pub use fencelock_core as core;
 

@@ -2,13 +2,9 @@
 //!
 //! The URL keeps its meaning, because new and released clients must use the same file.
 
-use std::{
-    collections::BTreeSet,
-    path::{Path, PathBuf},
-    sync::Mutex,
-};
+use std::path::Path;
 
-use fencelock_store::{fork::PerProcess, rt::IgnorePoison};
+use fencelock_store::warn_once;
 
 const SLASHES: &str = "three slashes start an absolute path";
 const OPTIONS: &str = "SQLite URLs take no options here, so the text from `?` is part of the name";
@@ -18,11 +14,9 @@ const CHANGE_TOGETHER: &str = "to use another file, stop all clients and change 
 /// Warns if `url`, which selects `file`, is in another library's spelling. Each process warns once
 /// for each file.
 pub(super) fn warn_if_misread(url: &str, file: &Path) {
-    static REPORTED: PerProcess<Mutex<BTreeSet<PathBuf>>> = PerProcess::new();
-
     let Some(explanation) = explain(url, file) else { return };
 
-    let is_new = REPORTED.get().lock().ignore_poison().insert(file.to_owned());
+    let is_new = warn_once::record("sqlite::path", &file.to_string_lossy());
     if is_new {
         tracing::warn!(
             target: "fencelock_sqlite::path",
