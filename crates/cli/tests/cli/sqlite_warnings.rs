@@ -61,6 +61,22 @@ fn doctor_reports_a_foreign_table_but_not_statistics() {
 }
 
 #[test]
+fn doctor_reports_a_foreign_table_but_not_those_of_litestream() {
+    let fixture = Fixture::at("sqlite:app.db");
+    assert_eq!(fixture.run(RUN).code, 0);
+    let litestream = "CREATE TABLE _litestream_seq (id, seq); CREATE TABLE _litestream_lock (id)";
+
+    open(&fixture).execute_batch(litestream).unwrap();
+    let replicated = tables_check(&fixture);
+    open(&fixture).execute_batch("CREATE TABLE _migrations (id)").unwrap();
+    let shared = tables_check(&fixture);
+
+    assert_eq!(replicated["status"], "ok");
+    assert_eq!(shared["status"], "warn");
+    assert!(shared["detail"].as_str().unwrap().contains("\"_migrations\""), "{shared}");
+}
+
+#[test]
 fn changed_user_version_is_explained_only_by_a_foreign_table() {
     for (version, code, reason) in
         [(5, 78, "use the newer fencelock"), (1, 70, "duplicate column name")]
@@ -132,6 +148,42 @@ fn offered_url_selects_the_same_locks_without_a_warning() {
     dotted.assert_one_line(&["warning: ", &format!("{plain:?}")]);
     assert_eq!(offered.code, 75);
     assert!(!offered.stderr.contains("warning"), "{offered:?}");
+}
+
+#[test]
+fn nested_command_uses_the_same_file_however_an_absolute_url_starts() {
+    let script = r#"fencelock show outer && fencelock run inner --store "$0" -- true"#;
+
+    for start in ["sqlite:", "sqlite://", "sqlite:///", "sqlite:////"] {
+        let fixture = Fixture::new();
+        let url = format!("{start}{}", fixture.path("app.db").display());
+
+        let ended = fixture.run(["run", "outer", "--store", &url, "--", "sh", "-c", script, &url]);
+
+        assert_eq!(ended.code, 0, "{url}: {ended:?}");
+        assert_eq!(ended.stderr, "", "{url}");
+    }
+}
+
+#[test]
+fn folder_of_the_default_store_may_start_with_two_slashes() {
+    let fixture = Fixture::new();
+    let state = format!("/{}", fixture.path("other").display());
+
+    let ended = fixture.run_with(&[("XDG_STATE_HOME", &state)], &RUN);
+
+    assert_eq!(ended.code, 0, "{ended:?}");
+    assert!(fixture.path("other/fencelock/locks.db").exists());
+}
+
+#[test]
+fn url_with_two_slashes_is_refused() {
+    let fixture = Fixture::new();
+    let url = format!("sqlite:/{}", fixture.path("app.db").display());
+
+    let ended = fixture.run(["ls", "--store", &url]);
+
+    ended.assert_refused(64, &["invalid SQLite URL"]);
 }
 
 #[test]

@@ -30,7 +30,9 @@ pub(super) fn url(distributed: bool) -> Result<String, Failure> {
         );
         return Err(Failure::new(Exit::Config, message));
     };
-    Ok(format!("{SQLITE}{text}"))
+
+    // Two leading slashes would start a host.
+    Ok(format!("{SQLITE}/{}", text.trim_start_matches('/')))
 }
 
 /// Refuses to create a default store that stray characters in a variable have moved. If it exists,
