@@ -128,6 +128,20 @@ def test_password_without_a_colon_stays_out_of_reprs_and_errors() -> None:
         assert SECRET not in shown
 
 
+@pytest.mark.parametrize(
+    "url",
+    [
+        f"redis+cluster://{SECRET}@127.0.0.1:1,{SECRET}@127.0.0.1:2",
+        f"redis://:other@127.0.0.1:1?user=app;password={SECRET}",
+    ],
+)
+def test_misplaced_password_stays_out_of_reprs(url: str) -> None:
+    shown = repr(fencelock.connect(url))
+
+    assert "://***@127.0.0.1" in shown
+    assert SECRET not in shown
+
+
 def test_hidden_user_still_identifies_the_store_for_nesting() -> None:
     with redis_server() as server:
         first, same, other = (

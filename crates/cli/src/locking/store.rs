@@ -16,7 +16,9 @@ use fencelock::{
 
 use crate::base::console::Console;
 use crate::base::failure::Failure;
-use crate::base::redact::{has_store_password, is_postgres, without_lone_user, without_password};
+use crate::base::redact::{
+    has_store_password, is_postgres, mask_joined_passwords, without_lone_user, without_password,
+};
 use crate::settings::{Config, Dialect, Origin, Settings, Sourced, sqlite_path};
 
 /// A store that was chosen and not yet opened.
@@ -225,9 +227,21 @@ impl Store {
     /// Returns a node's name for messages: its URL without the password, or a placeholder if the
     /// URL is invalid, because the password could then be anywhere in it.
     pub(crate) fn label(&self, node: &Node) -> String {
-        let is_valid = Client::builder(&node.url).build().is_ok()
-            || self.builder(node, self.selected_dialect()).build().is_ok();
-        if is_valid { node.shown() } else { "(invalid URL)".to_owned() }
+        let mut built = self.builder(node, self.selected_dialect()).build();
+        if built.is_err() {
+            // The fault may be in another setting.
+            built = Client::builder(&node.url).build();
+        }
+        let Ok(client) = built else { return "(invalid URL)".to_owned() };
+
+        // These differ only where the library has hidden what may be a misplaced password.
+        let display = client.store_display();
+        if display == client.store_identity() {
+            return node.shown();
+        }
+
+        let url = display.split_once(" (").map_or(&*display, |(url, _key_format)| url);
+        url.to_owned()
     }
 
     /// Describes the store and where it was selected, for `--verbose`.
@@ -350,7 +364,8 @@ impl Store {
 impl Node {
     /// Returns the URL without its password. Only safe to print if the URL is valid.
     fn shown(&self) -> String {
-        without_password(&self.url)
+        let url = without_password(&self.url);
+        if self.is_redis() { mask_joined_passwords(&url) } else { url }
     }
 
     /// Returns whether the node can be shared with other machines.

@@ -221,6 +221,79 @@ fn password_without_a_colon_is_not_printed() {
     assert!(!slip.stderr.contains(SECRET), "{slip:?}");
 }
 
+/// Runs the commands that name or export their store. `HOST` and `SECRET` are placeholders in `url`.
+fn assert_hidden(url: &str, server: &RedisServer) {
+    // Messages would percent-encode a hyphen, and the search would then miss the password.
+    let secret = "madeUpSecret";
+    let fixture = Fixture::at(&url.replace("HOST", &server.addr()).replace("SECRET", secret));
+
+    for command in
+        ["run job -v -- printenv FENCELOCK_STORE", "doctor", "doctor --json", "init --json"]
+    {
+        let ended = fixture.run(command.split(' '));
+
+        assert!(!format!("{ended:?}").contains(secret), "{url}: {ended:?}");
+    }
+}
+
+#[test]
+fn password_before_its_colon_is_not_printed() {
+    let server = server();
+
+    assert_hidden("redis://SECRET:@HOST", &server);
+    assert_hidden("redis+cluster://SECRET:@HOST", &server);
+    assert_hidden("redis+sentinel://SECRET:@HOST/main", &server);
+    assert_hidden(&format!("unix://SECRET:@{}", server.unix_socket().display()), &server);
+}
+
+#[test]
+fn password_before_each_host_is_not_printed() {
+    let server = server();
+
+    assert_hidden("redis+cluster://SECRET@HOST,SECRET@HOST", &server);
+    assert_hidden("redis+sentinel://SECRET@HOST,SECRET@HOST/main", &server);
+    assert_hidden("redis://SECRET@HOST,SECRET@HOST", &server);
+}
+
+#[test]
+fn password_in_a_socket_path_is_not_printed() {
+    let server = server();
+
+    for start in ["unix:///:SECRET@", "unix:///SECRET@", "unix:/app:SECRET@"] {
+        assert_hidden(&format!("{start}{}", server.unix_socket().display()), &server);
+    }
+}
+
+#[test]
+fn password_after_a_wrong_separator_is_not_printed() {
+    let open = RedisServer::start();
+
+    assert_hidden("redis://HOST?user=app;password=SECRET", &open);
+    assert_hidden("redis://HOST?client_name=web,Pass=SECRET", &open);
+    assert_hidden("rediss://HOST?ca=/missing.pem?password=SECRET", &open);
+    assert_hidden("redis+sentinel://HOST/main?sentinel_user=app;sentinel_pass=SECRET", &server());
+    assert_hidden("postgres://HOST/db?user=app;password=SECRET", &open);
+}
+
+#[test]
+fn unused_credentials_do_not_stop_a_nested_command() {
+    let open = RedisServer::start();
+
+    for (url, warnings) in [
+        ("redis://:@HOST", 0),
+        ("redis://default:@HOST", 0),
+        ("redis://HOST?user=app;password=unused&db=1", 0),
+        ("redis://app:@HOST", 1),
+    ] {
+        let fixture = Fixture::at(&url.replace("HOST", &open.addr()));
+
+        let ended = fixture.run(["run", "job", "--", "fencelock", "show", "job"]);
+
+        assert_eq!(ended.code, 0, "{url}: {ended:?}");
+        assert_eq!(ended.stderr.matches("warning: ignoring").count(), warnings, "{url}: {ended:?}");
+    }
+}
+
 #[test]
 fn passwords_in_metadata_and_paths_are_hidden() {
     let url = format!("redis://:{SECRET}@h.invalid");

@@ -1,4 +1,5 @@
-//! Tests a Redis URL that has a user but no password, which `redis-cli` reads as a password.
+//! Tests a Redis URL that has a user but no password, which `redis-cli` reads as a password, and
+//! other valid URLs with a misplaced password.
 
 use fencelock::{Attempt, Client, ErrorKind, config::RestartGuard};
 use fencelock_testkit::RedisServer;
@@ -110,4 +111,50 @@ async fn it_identifies_the_store_for_nesting() {
 
     assert_eq!(error.kind(), ErrorKind::AlreadyHeld, "{error}");
     assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
+}
+
+#[test]
+fn misplaced_password_is_hidden_but_stays_in_the_identity() {
+    for (url, display, identity) in [
+        (
+            "redis+cluster://SECRET@a:1,SECRET@b:2",
+            "redis+cluster://***@b:2/",
+            "redis+cluster://SECRET%40a@b:2/",
+        ),
+        (
+            "redis+sentinel://SECRET@a:1,SECRET@b:2/main",
+            "redis+sentinel://***@b:2/main/0",
+            "redis+sentinel://SECRET%40a@b:2/main/0",
+        ),
+        ("unix:///:SECRET@/s", "redis+unix:///***@/s?db=0", "redis+unix:///:SECRET@/s?db=0"),
+        ("unix:/a:b/SECRET@/s", "redis+unix:///***@/s?db=0", "redis+unix:///a:b/SECRET@/s?db=0"),
+        (
+            "redis://:other@h?user=app;password=SECRET",
+            "redis://***@h:6379/0",
+            "redis://app%3Bpassword%3DSECRET@h:6379/0",
+        ),
+    ] {
+        let client = client(url);
+
+        let debug = format!("{client:?} {:?}", client.mutex("job"));
+
+        assert_eq!(client.store_identity(), format!("{identity} (native)"));
+        assert_eq!(client.store_display(), format!("{display} (native)"));
+        assert!(!debug.contains("SECRET"), "{debug}");
+    }
+}
+
+#[test]
+fn at_sign_in_an_ordinary_user_or_path_is_shown() {
+    for url in [
+        "redis+cluster://me@example.com:secret@a:1,b:2",
+        "redis+cluster://app:se@cr,et@a:1,b:2",
+        "unix:///run/redis@main/socket",
+        "unix:///mnt/@/run/socket",
+        "unix:///@/run/socket",
+    ] {
+        let client = client(url);
+
+        assert_eq!(client.store_display(), client.store_identity());
+    }
 }

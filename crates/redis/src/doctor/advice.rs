@@ -5,7 +5,7 @@ use fencelock_store::StoreErrorKind;
 use crate::{
     config::{
         tls::{Pem, Tls},
-        url::{Endpoint, RedisUrl},
+        url::{Endpoint, RedisUrl, secrets::shown_socket},
     },
     error::Failure,
 };
@@ -42,7 +42,7 @@ impl Advice {
     pub(super) fn new(url: &RedisUrl) -> Self {
         let mut cli = match &url.endpoint {
             Endpoint::Tcp(host, port) => format!("redis-cli -h {} -p {port}", quoted(host)),
-            Endpoint::Unix(path) => format!("redis-cli -s {}", quoted(&path.to_string_lossy())),
+            Endpoint::Unix(path) => format!("redis-cli -s {}", quoted(&shown_socket(path))),
             _ => "redis-cli".to_owned(),
         };
         if let Some(tls) = &url.tls {

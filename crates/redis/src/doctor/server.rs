@@ -9,7 +9,7 @@ use redis::Value;
 
 use super::advice::{Advice, Storage};
 use crate::{
-    config::url::{Endpoint, RedisUrl},
+    config::url::{Endpoint, RedisUrl, secrets::shown_socket},
     connection::{Probe, ServerInfo},
     protocol::reply,
 };
@@ -217,7 +217,7 @@ impl Server {
 pub(super) fn address(url: &RedisUrl) -> String {
     match &url.endpoint {
         Endpoint::Tcp(host, port) => format!("{host}:{port}"),
-        Endpoint::Unix(path) => path.display().to_string(),
+        Endpoint::Unix(path) => shown_socket(path),
         _ => url.to_string(),
     }
 }

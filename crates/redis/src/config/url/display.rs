@@ -2,18 +2,29 @@
 
 use std::fmt;
 
-use super::{Endpoint, RedisUrl, encode, hosts};
+use super::{Endpoint, RedisUrl, encode, hosts, secrets};
+
+/// Whether to write the parts that may contain a misplaced password.
+#[derive(Clone, Copy)]
+enum Suspects {
+    Kept,
+    Hidden,
+}
 
 impl RedisUrl {
     /// Returns the URL for [`Store::identity`](fencelock_store::Store::identity), with any user.
     pub(crate) fn identity(&self) -> String {
-        let user = self.user.as_deref().map(|user| encode(user).to_string());
-        self.written_with(user.as_deref())
+        self.written(Suspects::Kept)
     }
 
-    fn written_with(&self, user: Option<&str>) -> String {
+    fn written(&self, suspects: Suspects) -> String {
+        let user = match suspects {
+            Suspects::Hidden if secrets::user_may_be_secret(self) => Some("***".to_owned()),
+            _ => self.user.as_deref().map(|user| encode(user).to_string()),
+        };
+
         let redis = if self.tls.is_some() { "rediss" } else { "redis" };
-        let credentials = user.map(|user| format!("{user}@")).unwrap_or_default();
+        let credentials = user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
         let database = self.database;
 
         match &self.endpoint {
@@ -27,8 +38,12 @@ impl RedisUrl {
                 format!("{redis}+sentinel://{credentials}{service}/{database}")
             }
             Endpoint::Unix(path) => {
+                let path = match suspects {
+                    Suspects::Kept => path.display().to_string(),
+                    Suspects::Hidden => secrets::shown_socket(path),
+                };
                 let user = user.map(|user| format!("&user={user}")).unwrap_or_default();
-                format!("redis+unix://{}?db={database}{user}", path.display())
+                format!("redis+unix://{path}?db={database}{user}")
             }
         }
     }
@@ -36,10 +51,7 @@ impl RedisUrl {
 
 impl fmt::Display for RedisUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A lone user is never sent, and may be a password without its colon.
-        let has_lone_user = self.user.is_some() && !self.has_password();
-        let shown = if has_lone_user { self.written_with(Some("***")) } else { self.identity() };
-        f.write_str(&shown)
+        f.write_str(&self.written(Suspects::Hidden))
     }
 }
 

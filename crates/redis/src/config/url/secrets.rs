@@ -1,8 +1,10 @@
 //! Keeps misplaced passwords out of the parts of a URL that messages show.
 
+use std::path::Path;
+
 use fencelock_store::StoreError;
 
-use super::config;
+use super::{RedisUrl, config};
 
 /// Rejects other clients' connection strings, such as `redis://host,password=...`.
 ///
@@ -39,6 +41,54 @@ pub(super) fn is_option(pair: &str, query: &str) -> bool {
         earlier.any(|other| other.contains("pass=") || other.contains("password="));
 
     is_plain_name && has_value && !query.contains('@') && !follows_password
+}
+
+/// Returns whether the URL's user may contain a password.
+pub(super) fn user_may_be_secret(url: &RedisUrl) -> bool {
+    let Some(user) = &url.user else { return false };
+
+    // A lone user is never sent, and may be a password without its colon.
+    let is_lone = !url.has_password();
+
+    // `SECRET@a:1,SECRET@b:2` has the user `SECRET@a` and the password `1,SECRET`.
+    let has_comma = url.password.as_ref().is_some_and(|password| password.reveal().contains(','));
+    let spans_hosts = user.contains('@') && has_comma;
+
+    is_lone || spans_hosts || password_start(user).is_some()
+}
+
+/// Returns a socket's path for a message. In `unix:///:SECRET@/path`, the third slash has made the
+/// credentials part of the path.
+pub(crate) fn shown_socket(path: &Path) -> String {
+    let path = path.to_string_lossy().into_owned();
+    let Some((credentials, socket)) = path.trim_start_matches('/').rsplit_once("@/") else {
+        return path;
+    };
+
+    // Btrfs has ordinary paths such as `/@/run` and `/mnt/@/run`.
+    let user = credentials.split(':').next().unwrap_or_default();
+    if credentials.is_empty() || user.contains('/') {
+        return path;
+    }
+
+    format!("/***@/{socket}")
+}
+
+/// Returns an option's value for a message.
+pub(crate) fn shown_option(value: &str) -> String {
+    match password_start(value) {
+        Some(start) => format!("{}***", &value[..start]),
+        None => value.to_owned(),
+    }
+}
+
+/// Finds a password that a wrong separator has put in another option, as in `app;password=SECRET`.
+///
+/// The command line's `mask_joined_passwords` finds these in the text of a URL.
+fn password_start(value: &str) -> Option<usize> {
+    let value = value.to_ascii_lowercase();
+    let end_of = |name: &str| value.find(name).map(|at| at + name.len());
+    ["pass=", "password="].into_iter().filter_map(end_of).min()
 }
 
 #[cfg(test)]

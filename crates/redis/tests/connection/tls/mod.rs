@@ -113,6 +113,33 @@ async fn mutual_tls_needs_a_trusted_client_certificate() {
 }
 
 #[tokio::test]
+async fn pem_files_may_start_with_a_byte_order_mark() {
+    let authority = Authority::new();
+    let server = server_with(&authority.issue(), Some(&authority));
+    let client = authority.issue();
+    for file in [&*authority.file(), &client.certificate, &client.key] {
+        let pem = fs::read_to_string(file).expect("the file exists");
+        fs::write(file, format!("\u{feff}{pem}")).expect("the file is writable");
+    }
+
+    let store = trusting(&server, &authority).client_certificate(&client.certificate, &client.key);
+    let store = store.build().expect("the files are valid");
+
+    let _ = take(&store, "k", token()).await;
+}
+
+#[test]
+fn byte_order_mark_alone_is_no_certificate() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    fs::write(&file, "\u{feff}").expect("the file is writable");
+    let url = "rediss://localhost".parse().expect("a URL");
+
+    let error = build_error(RedisStore::builder(url).certificate_authority(file.path()));
+
+    assert!(error.to_string().contains("found no certificate"), "{error}");
+}
+
+#[tokio::test]
 async fn invalid_certificate_is_rejected_with_its_cause() {
     let (authority, other) = (Authority::new(), Authority::new());
     let good = server_with(&authority.issue(), None);
