@@ -13,7 +13,9 @@ use fencelock_store::Store;
 use self::unix as system;
 #[cfg(windows)]
 use self::windows as system;
-pub(crate) use system::{at_exit, open_sqlite, other_threads_are_gone, this_process};
+pub(crate) use system::{
+    LOCAL_URLS, SQLITE_ADVICE, at_exit, open_sqlite, other_threads_are_gone, this_process,
+};
 
 /// The POSIX maximum, which fits the 1 KiB metadata limit.
 const LONGEST_HOST_NAME: usize = 255;

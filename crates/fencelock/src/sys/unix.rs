@@ -6,6 +6,12 @@ use fencelock_core::ProcessId;
 use super::Sqlite;
 use crate::types::Error;
 
+/// The forms of URL that need no network, for error messages.
+pub(crate) const LOCAL_URLS: &str = "redis+unix:///path, sqlite:path, memory:";
+
+/// What to do about a SQLite URL that cannot be used.
+pub(crate) const SQLITE_ADVICE: &str = "use sqlite:path or sqlite:/absolute/path";
+
 pub(super) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

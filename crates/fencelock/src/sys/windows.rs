@@ -26,6 +26,13 @@ use windows_sys::Win32::{
 use super::{LONGEST_HOST_NAME, Sqlite};
 use crate::types::Error;
 
+/// The forms of URL that need no network, for error messages.
+pub(crate) const LOCAL_URLS: &str = "memory:";
+
+/// What to do about a SQLite URL that cannot be used.
+pub(crate) const SQLITE_ADVICE: &str = "the SQLite store is not available on Windows; use a \
+    redis:// or postgres:// URL, or memory: for locks that are private to this client";
+
 /// A thread that only the exit of the process ends.
 static WITNESS: PerProcess<OnceLock<JoinHandle<()>>> = PerProcess::new();
 
@@ -84,8 +91,5 @@ pub(crate) fn this_process() -> Option<ProcessId> {
 }
 
 pub(crate) fn open_sqlite(_: &str) -> Result<Sqlite, Error> {
-    Err(Error::config(
-        "the SQLite store is not available on Windows; use a redis:// or postgres:// URL, or \
-         memory: for locks that are private to this client",
-    ))
+    Err(Error::config(SQLITE_ADVICE))
 }
