@@ -83,14 +83,19 @@ fn full_disk_rejects_only_new_names_needs_namespaces() {
     let folder = tempfile::tempdir().unwrap();
     let script = "mkdir new && mount -t tmpfs -o size=4m none new && exec \"$0\" \"$@\"";
     let test = env::current_exe().unwrap();
-    let status = Command::new("unshare")
+
+    let output = Command::new("unshare")
         .args(["--user", "--map-root-user", "--mount", "sh", "-c", script])
         .current_dir(folder.path())
         .arg(test)
         .args(["--exact", "support::child::run_role", "--ignored", "--nocapture"])
         .env(ROLE, "full")
         .env(FOLDER, folder.path())
-        .status()
+        .output()
         .unwrap();
-    assert!(status.success());
+
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{output:?}");
+    // The harness also succeeds if no test has that name.
+    assert!(stdout.contains(" 1 passed;"), "{stdout}");
 }
