@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fencelock_testkit::{Authority, Proxy, RedisServer, eventually};
 
-use crate::support::{Fixture, finish};
+use crate::support::{Fixture, PATIENT, finish};
 
 #[test]
 fn a_holder_reconnects_with_the_rotated_password() {
@@ -12,7 +12,8 @@ fn a_holder_reconnects_with_the_rotated_password() {
     for (source, count) in sources.into_iter().zip([1, 3]) {
         let start = |_| RedisServer::builder().acl_user("app", "on >old ~* &* +@all").start();
         let servers: Vec<_> = (0..count).map(start).collect();
-        let urls: Vec<_> = servers.iter().map(|it| format!("valkey://app@{}", it.addr())).collect();
+        let urls: Vec<_> =
+            servers.iter().map(|it| format!("valkey://app@{}?{PATIENT}", it.addr())).collect();
         let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
         fixture.write("pw", "old");
         let mut holder = fixture.hold(&["job", "--dialect", "plain", source[0], source[1]]);

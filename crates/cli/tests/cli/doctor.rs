@@ -220,8 +220,10 @@ fn faults_of_a_cluster_are_found_needs_extended() {
 
 #[test]
 fn faults_of_a_quorum_are_found() {
-    let [a, b, c] = [(); 3].map(|()| RedisServer::start());
-    let fixture = at(&[a.url(), b.url(), c.url()].join(" "));
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let fixture = Fixture::on_quorum(&servers);
+    let [a, b, c] = servers;
+
     assert!(assert_finds(&fixture, "fail", "quorum-votes", "0 of 3").contains("fencelock init"));
     assert_eq!(fixture.run(["init"]).code, 0);
     assert_sound(&fixture);

@@ -3,7 +3,7 @@
 use fencelock_testkit::process::{Signal, cont, group_members, send, stop_between_transactions};
 use fencelock_testkit::{Process, RedisServer, eventually, process_exists};
 
-use crate::support::{Fixture, LIMIT, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, SHORT_TTL, finish, wait_for_stderr};
 
 /// Records its fencing token, then runs until it is signalled or the file `go` appears.
 const LEAD: &str = "echo $$ >pid; echo $FENCELOCK_FENCING_TOKEN >>terms; \
@@ -102,7 +102,7 @@ fn failed_leader_yields_to_other_candidates() {
 #[test]
 fn loss_stops_the_command_and_campaigns_again() {
     let fixture = Fixture::new();
-    let mut elector = start(&fixture, &["--ttl", "1s"], LEAD);
+    let mut elector = start(&fixture, &["--ttl", SHORT_TTL], LEAD);
     for round in 1..4 {
         await_terms(&fixture, round);
         assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
@@ -116,7 +116,7 @@ fn loss_stops_the_command_and_campaigns_again() {
 #[test]
 fn loss_with_restart_never_exits_79() {
     let fixture = Fixture::new();
-    let mut elector = start(&fixture, &["--ttl", "1s", "--restart", "never"], LEAD);
+    let mut elector = start(&fixture, &["--ttl", SHORT_TTL, "--restart", "never"], LEAD);
     await_terms(&fixture, 1);
     assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
     assert_eq!(finish(&mut elector).code, 79);
@@ -128,9 +128,9 @@ fn revoke_elects_the_waiting_candidate() {
     // Exit code 0 after a revoke does not end the election.
     let script = "trap 'exit 0' TERM; echo $FENCELOCK_FENCING_TOKEN >>terms; \
                   while :; do sleep 0.01; done";
-    let mut one = start(&fixture, &["--ttl", "2s"], script);
+    let mut one = start(&fixture, &["--ttl", SHORT_TTL], script);
     await_terms(&fixture, 1);
-    let mut other = start(&fixture, &["--ttl", "2s"], script);
+    let mut other = start(&fixture, &["--ttl", SHORT_TTL], script);
     wait_for_stderr(&mut other, "waiting for lock `job`");
     for round in 2..5 {
         assert_eq!(fixture.run(["revoke", "job", "--wait", "20s"]).code, 0);
@@ -149,7 +149,7 @@ fn revoke_elects_the_waiting_candidate() {
 #[test]
 fn frozen_wrapper_leads_again_after_resuming() {
     let fixture = Fixture::new();
-    let elector = start(&fixture, &["--ttl", "1s"], LEAD);
+    let elector = start(&fixture, &["--ttl", SHORT_TTL], LEAD);
     for round in 1..4 {
         await_terms(&fixture, round);
         let command = pid(&fixture);
@@ -182,7 +182,7 @@ fn killed_wrapper_always_kills_the_group_needs_extended() {
 #[test]
 fn wrapper_killed_in_a_later_term_kills_the_command() {
     let fixture = Fixture::new();
-    let mut elector = start(&fixture, &["--ttl", "1s"], LEAD);
+    let mut elector = start(&fixture, &["--ttl", SHORT_TTL], LEAD);
     await_terms(&fixture, 1);
     assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
     await_terms(&fixture, 2);
@@ -229,7 +229,7 @@ fn term_ends_candidate_and_leader() {
 fn election_survives_an_outage() {
     let server = RedisServer::start();
     let fixture = Fixture::at(&server.url());
-    let elector = start(&fixture, &["--ttl", "1s"], LEAD);
+    let elector = start(&fixture, &["--ttl", SHORT_TTL], LEAD);
     await_terms(&fixture, 1);
     let command = pid(&fixture);
     server.freeze();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{group_members, stop_between_transactions};
 use fencelock_testkit::{RedisServer, eventually};
 
-use crate::support::{Finished, Fixture, LIMIT, finish, wait_for_stderr};
+use crate::support::{Finished, Fixture, LIMIT, SHORT_TTL, finish, wait_for_stderr};
 
 /// Returns a Redis server, and fixtures for SQLite and the native and plain dialects.
 fn fixtures() -> (RedisServer, Vec<Fixture>) {
@@ -94,7 +94,7 @@ fn failed_start_ignores_min_hold() {
 fn killed_wrapper_holds_only_for_the_ttl() {
     let (_server, fixtures) = fixtures();
     for fixture in fixtures {
-        let mut run = fixture.hold(&["job", "--ttl", "1s", "--min-hold", "1h"]);
+        let mut run = fixture.hold(&["job", "--ttl", SHORT_TTL, "--min-hold", "1h"]);
         run.signal(fencelock_testkit::process::Signal::KILL);
         let next = fixture.run(["run", "job", "--wait", "20s", "--", "true"]);
         assert_eq!(next.code, 0, "{next:?}");

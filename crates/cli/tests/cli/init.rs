@@ -2,12 +2,12 @@
 
 use fencelock_testkit::{Persistence, RedisServer};
 
-use crate::support::Fixture;
+use crate::support::{Fixture, patient_url};
 
 #[test]
 fn each_server_is_initialised_and_reported() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
-    let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
+    let urls: Vec<String> = servers.iter().map(patient_url).collect();
     let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     servers[1].kill();
     let ended = fixture.run(["init", "--json"]);
@@ -89,7 +89,7 @@ fn max_ttl_only_increases() {
 #[test]
 fn empty_server_needs_confirmation_if_peers_hold_locks() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
-    let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
+    let urls: Vec<String> = servers.iter().map(patient_url).collect();
     let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     assert_eq!(fixture.run(["init"]).code, 0);
     // Lock each server separately, so that its number of locks is known.
@@ -116,7 +116,7 @@ fn empty_server_needs_confirmation_if_peers_hold_locks() {
 #[test]
 fn unreachable_server_does_not_block_the_others() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
-    let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
+    let urls: Vec<String> = servers.iter().map(patient_url).collect();
     let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     servers[0].kill();
     let ended = fixture.run(["init"]);
@@ -128,7 +128,7 @@ fn unreachable_server_does_not_block_the_others() {
 #[test]
 fn raising_the_maximum_under_a_lock_and_lowering_it_warn() {
     let servers = [(); 3].map(|()| RedisServer::start());
-    let urls = servers.each_ref().map(RedisServer::url);
+    let urls = servers.each_ref().map(patient_url);
     let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     assert_eq!(fixture.run(["init"]).code, 0);
     fixture.acquire(&["job", "--store", &urls[0], "--ttl=1h"]);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{Signal, group_members, send};
 use fencelock_testkit::{Persistence, Process, RedisServer, eventually, process_exists};
 
-use crate::support::{Fixture, LIMIT, finish, last_seen_alive, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, SHORT_TTL, finish, last_seen_alive, wait_for_stderr};
 
 /// A command that logs TERM and exits.
 const EXITS_ON_TERM: &str = "trap 'echo term >> log; exit 3' TERM; echo $$ > pid; echo inside; \
@@ -31,7 +31,7 @@ fn pid(fixture: &Fixture) -> u32 {
 #[test]
 fn force_release_stops_the_command_with_79() {
     let fixture = Fixture::new();
-    let mut run = start(&fixture, &["--ttl", "1s"], EXITS_ON_TERM);
+    let mut run = start(&fixture, &["--ttl", SHORT_TTL], EXITS_ON_TERM);
     assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");
@@ -77,7 +77,7 @@ fn command_continues_after_releasing_its_own_lock_needs_extended() {
 fn other_losses_stop_a_command_with_an_exported_token() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
-    let flags = ["--export-token", "--ttl", "1s"];
+    let flags = ["--export-token", "--ttl", SHORT_TTL];
     for loss in ["force", "taken", "deleted"] {
         let mut run = start(&fixture, &flags, EXITS_ON_TERM);
         match loss {
@@ -103,7 +103,7 @@ fn other_losses_stop_a_command_with_an_exported_token() {
 #[test]
 fn group_ignoring_term_is_killed() {
     let fixture = Fixture::new();
-    let mut run = start(&fixture, &["--ttl", "1s", "--grace", "50ms"], IGNORES_TERM);
+    let mut run = start(&fixture, &["--ttl", SHORT_TTL, "--grace", "50ms"], IGNORES_TERM);
     let group = pid(&fixture);
     eventually(LIMIT, "the group has two members", || group_members(group).len() >= 2);
     assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
@@ -116,7 +116,7 @@ fn group_ignoring_term_is_killed() {
 fn deleted_key_is_reported() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
-    let mut run = start(&fixture, &["--ttl", "1s"], EXITS_ON_TERM);
+    let mut run = start(&fixture, &["--ttl", SHORT_TTL], EXITS_ON_TERM);
     server.cli(&["DEL", "fencelock:job"]);
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");
@@ -130,7 +130,7 @@ fn ignored_loss_replaces_only_exit_code_0() {
     for (script, code) in [("exit 0", 79), ("exit 4", 4), ("kill -KILL $$", 137)] {
         let fixture = Fixture::new();
         let wait = format!("echo inside; while [ ! -e go ]; do sleep 0.01; done; {script}");
-        let mut run = start(&fixture, &["--ttl", "1s", "--on-lost", "ignore", "-q"], &wait);
+        let mut run = start(&fixture, &["--ttl", SHORT_TTL, "--on-lost", "ignore", "-q"], &wait);
         assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
         wait_for_stderr(&mut run, "the command continues without it");
         fixture.release_holders();
@@ -207,7 +207,7 @@ fn empty_restart_loses_the_lock_and_tokens_increase() {
     let server = RedisServer::start();
     let fixture = Fixture::at(&server.url());
     let script = format!("echo $FENCELOCK_FENCING_TOKEN > first; {EXITS_ON_TERM}");
-    let mut run = start(&fixture, &["--ttl", "2s"], &script);
+    let mut run = start(&fixture, &["--ttl", SHORT_TTL], &script);
     server.kill();
     server.restart();
     let ended = finish(&mut run);
@@ -224,8 +224,8 @@ fn empty_restart_loses_the_lock_and_tokens_increase() {
 #[test]
 fn blocked_stderr_does_not_stop_the_command() {
     let fixture = Fixture::new();
-    let script = "head -c 1000000 /dev/zero >&2 & sleep 3; kill $!; exit 5";
-    let words = ["run", "job", "-v", "--ttl", "1s", "--", "sh", "-c", script];
+    let script = "head -c 1000000 /dev/zero >&2 & sleep 9; kill $!; exit 5";
+    let words = ["run", "job", "-v", "--ttl", SHORT_TTL, "--", "sh", "-c", script];
     let mut command = fixture.command(words);
     command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::piped());
     let mut run = command.spawn().unwrap();

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use fencelock_testkit::{Authority, Postgres, eventually};
 
-use crate::support::{Fixture, LIMIT, finish};
+use crate::support::{Fixture, LIMIT, PATIENT, finish};
 
 const TABLES: &str = "SELECT schemaname FROM pg_tables WHERE tablename LIKE 'fencelock%'";
 
@@ -50,7 +50,7 @@ fn run_works_on_an_empty_database_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 fn read_only_commands_create_nothing_needs_postgres() {
     let server = Postgres::start();
-    let fixture = Fixture::at(&format!("{}?schema=locks", server.url()));
+    let fixture = Fixture::at(&format!("{}?schema=locks&{PATIENT}", server.url()));
     for (command, code) in [(&["ls"][..], 0), (&["show", "job"], 1)] {
         let finished = fixture.run(command);
         assert_eq!(finished.code, code, "{finished:?}");
@@ -68,7 +68,7 @@ fn read_only_commands_create_nothing_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 fn token_renews_and_releases_needs_postgres() {
     let server = Postgres::start();
-    let fixture = Fixture::at(&server.url());
+    let fixture = Fixture::at(&format!("{}?{PATIENT}", server.url()));
     let token = fixture.acquire(&["job", "--ttl", "10m"]);
     assert_eq!(fixture.run(["run", "job", "--no-wait", "--", "true"]).code, 75);
     assert!(fixture.run(["ls"]).stdout.contains("job"));
@@ -82,7 +82,7 @@ fn token_renews_and_releases_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 fn revoke_hands_leadership_to_the_next_candidate_needs_postgres() {
     let server = Postgres::start();
-    let fixture = Fixture::at(&server.url());
+    let fixture = Fixture::at(&format!("{}?{PATIENT}", server.url()));
     let script = "echo leading; exec sleep 600";
     let elect = ["elect", "job", "--restart", "never", "--", "sh", "-c", script];
     let mut first = fixture.start(elect);
@@ -100,9 +100,9 @@ fn revoke_hands_leadership_to_the_next_candidate_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 fn second_schema_has_its_own_locks_and_names_the_first_needs_postgres() {
     let server = Postgres::start();
-    let fixture = Fixture::at(&server.url());
+    let fixture = Fixture::at(&format!("{}?{PATIENT}", server.url()));
     let mut holder = fixture.hold(&["job"]);
-    fixture.write("other.toml", &format!("store = \"{}?schema=other\"", server.url()));
+    fixture.write("other.toml", &format!("store = \"{}?schema=other&{PATIENT}\"", server.url()));
     let other = fixture.path("other.toml").display().to_string();
     let run = |words: &[&str]| {
         Fixture::new().run([&words[..1], &["--config", &other], &words[1..]].concat())
@@ -114,7 +114,8 @@ fn second_schema_has_its_own_locks_and_names_the_first_needs_postgres() {
     assert_eq!(quiet.code, 0, "{quiet:?}");
     quiet.assert_one_line(&["does not exclude the locks in the schema public"]);
     assert!(run(&["show", "job"]).stdout.contains("is free"));
-    let init = fixture.run(["init", "--store", &format!("{}?schema=third", server.url())]);
+    let init =
+        fixture.run(["init", "--store", &format!("{}?schema=third&{PATIENT}", server.url())]);
     init.assert_one_line(&["in the schema other, public"]);
     fixture.release_holders();
     assert_eq!(finish(&mut holder).code, 0);

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::{Finished, Fixture, PATIENT, finish, wait_for_stderr};
+use crate::support::{Finished, Fixture, PATIENT, SHORT_TTL, finish, wait_for_stderr};
 
 /// Starts initialised servers, which can vote immediately.
 fn servers(count: usize) -> Vec<RedisServer> {
@@ -20,7 +20,7 @@ fn urls(servers: &[RedisServer]) -> Vec<String> {
 
 /// Returns a fixture that uses a quorum of `servers` [patiently](PATIENT).
 fn fixture(servers: &[RedisServer]) -> Fixture {
-    Fixture::at(&urls(servers).join(" "))
+    Fixture::on_quorum(servers)
 }
 
 /// Returns a fixture with the default timeouts, for a test of a lost majority.
@@ -179,7 +179,7 @@ fn minority_failure_does_not_stop_the_command_needs_extended() {
 fn majority_failure_stops_the_command() {
     let servers = servers(3);
     let fixture = fixture(&servers);
-    let mut holder = fixture.hold(&["job", "--ttl", "1s"]);
+    let mut holder = fixture.hold(&["job", "--ttl", SHORT_TTL]);
     servers[0].kill();
     servers[1].kill();
     let ended = finish(&mut holder);

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Fixture, LIMIT, each_store, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, SHORT_TTL, each_store, finish, wait_for_stderr};
 
 /// A command that logs each TERM and exits shortly after the first.
 const EXITS_ON_TERM: &str = "trap 'echo term >> log; sleep 0.3; exit 7' TERM; echo inside; \
@@ -14,7 +14,7 @@ const IGNORES_TERM: &str = "trap 'echo term >> log' TERM; echo inside; \
                         while [ ! -e go ]; do sleep 0.01; done; exit 5";
 
 fn start(fixture: &Fixture, flags: &[&str], script: &str) -> Process {
-    let words = [&["run", "job", "--ttl", "2s"], flags, &["--", "sh", "-c", script]].concat();
+    let words = [&["run", "job", "--ttl", SHORT_TTL], flags, &["--", "sh", "-c", script]].concat();
     let mut run = fixture.start(words);
     run.wait_for_stdout(LIMIT, "inside");
     run

@@ -276,10 +276,10 @@ fn invalid_options_are_refused() {
 #[test]
 fn unsupported_store_is_refused() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
-    let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
-    let quorum = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
+    let quorum = Fixture::on_quorum(&servers);
     assert_eq!(quorum.run(["init", "-q"]).code, 0);
     let plain = Fixture::on(&servers[0]).set("FENCELOCK_DIALECT", "plain");
+
     for fixture in [quorum, plain] {
         for flags in [&["--shared"][..], &["--limit", "2"]] {
             let words = [&["run", "job"], flags, &["--", "touch", "ran"]].concat();

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Fixture, finish};
+use crate::support::{Fixture, SHORT_TTL, finish};
 
 const WRONG: &str = "00000000000000000000000000000000";
 
@@ -90,7 +90,7 @@ fn failed_renew_reports_the_cause() {
 #[test]
 fn expired_lease_is_not_renewed() {
     let fixture = Fixture::new();
-    let token = fixture.acquire(&["k", "--ttl", "500ms"]);
+    let token = fixture.acquire(&["k", "--ttl", SHORT_TTL]);
     // This waits until the lease has expired.
     assert_eq!(fixture.run(["run", "k", "--", "true"]).code, 0);
     fixture.run(["renew", "k", "--token", &token]).assert_refused(79, &["lock"]);

@@ -26,6 +26,10 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 /// and one that does not wait has only the request timeout, a second by default, to do so.
 pub(crate) const PATIENT: &str = "request_timeout=30s";
 
+/// The TTL in a test that waits for a renewal or an expiry. A renewal gets only a sixth of the
+/// TTL, so a loaded machine can lose a shorter lease.
+pub(crate) const SHORT_TTL: &str = "3s";
+
 /// The directories and the environment of one test.
 pub(crate) struct Fixture {
     home: TempDir,
@@ -52,7 +56,13 @@ impl Fixture {
 
     /// Creates a fixture that uses `server` [patiently](PATIENT). A test of an outage uses `at`.
     pub(crate) fn on(server: &RedisServer) -> Self {
-        Self::at(&format!("{}?{PATIENT}", server.url()))
+        Self::at(&patient_url(server))
+    }
+
+    /// Creates a fixture that uses a quorum of `servers` [patiently](PATIENT).
+    pub(crate) fn on_quorum(servers: &[RedisServer]) -> Self {
+        let urls: Vec<_> = servers.iter().map(patient_url).collect();
+        Self::at(&urls.join(" "))
     }
 
     /// Creates a fixture that uses the store at `url`.
@@ -163,6 +173,11 @@ impl Fixture {
     pub(crate) fn release_holders(&self) {
         self.write("go", "");
     }
+}
+
+/// Returns the URL that uses `server` [patiently](PATIENT).
+pub(crate) fn patient_url(server: &RedisServer) -> String {
+    format!("{}?{PATIENT}", server.url())
 }
 
 /// Returns a Redis server, and a fixture for each of the embedded store and that server.
