@@ -56,7 +56,8 @@ def test_missing_redis_database(server: Redis) -> None:
 
 def test_missing_database_of_a_quorum(server: Redis) -> None:
     with redis_server() as second:
-        assert_misconfigured([f"redis://127.0.0.1:{it.port}/99" for it in (server, second)])
+        # Only a URL sets the timeout for each server of a quorum.
+        assert_misconfigured([f"{it.url}99?socket_timeout=5" for it in (server, second)])
 
 
 def test_server_that_is_not_a_cluster(server: Redis) -> None:

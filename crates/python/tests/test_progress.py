@@ -151,7 +151,7 @@ def test_test_store_frees_only_hung_work() -> None:
 
 def test_quorum_frees_only_hung_work(name: str) -> None:
     with ExitStack() as stack:
-        urls = [stack.enter_context(redis_server()).url for _ in range(3)]
+        urls = [f"{stack.enter_context(redis_server()).url}?socket_timeout=5" for _ in range(3)]
         locks = stack.enter_context(fencelock.connect(urls, dialect="redlock", max_ttl=TTL))
         hung = locks.lock(f"{name}:hung", wait=LIMIT, **OPTIONS).acquire()
         with locks.lock(name, wait=LIMIT, **OPTIONS) as held:

@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,9 @@ import redis
 import fencelock
 from servers import STORES, Redis, redis_server
 from support import COMMAND_LINE, LIMIT, eventually, increment, program, run, started, waiting
+
+tolerant_client = partial(fencelock.connect, request_timeout=LIMIT, connect_timeout=LIMIT)
+"""Creates a client whose requests do not time out on a loaded machine."""
 
 
 def hand_off(connect: Callable[[], fencelock.Client], name: str) -> tuple[int, int]:
@@ -36,7 +40,7 @@ def hand_off(connect: Callable[[], fencelock.Client], name: str) -> tuple[int, i
 
 
 def check_native(url: str | list[str], name: str, **options: float) -> None:
-    first, second = hand_off(lambda: fencelock.connect(url, **options), name)
+    first, second = hand_off(lambda: tolerant_client(url, **options), name)
     assert first < second
 
 
@@ -105,7 +109,7 @@ def dialects() -> list[str]:
 def test_dialect(server: Redis, name: str, dialect: str) -> None:
     def connect() -> fencelock.Client:
         prefix = "app" if dialect in ("spring", "laravel") else None
-        return fencelock.connect(server.url, dialect=dialect, key_prefix=prefix)
+        return tolerant_client(server.url, dialect=dialect, key_prefix=prefix)
 
     if dialect in ("redisson-permits", "redisson-semaphore"):
         with connect() as first, connect() as second, first.semaphore(name, 1):
@@ -128,15 +132,15 @@ def test_unreachable_store_is_not_busy(tmp_path: Path) -> None:
 
 def test_password(name: str) -> None:
     with redis_server("requirepass right") as server:
-        with fencelock.connect(server.url, password="right") as locks, locks.lock(name) as held:
+        with tolerant_client(server.url, password="right") as locks, locks.lock(name) as held:
             assert held.is_valid
         with pytest.raises(fencelock.Denied):
-            fencelock.connect(server.url, password="wrong").lock(name).try_acquire()
+            tolerant_client(server.url, password="wrong").lock(name).try_acquire()
 
 
 def test_redis_py_sees_the_same_lock(server: Redis, name: str) -> None:
     theirs = server.client.lock(name, timeout=LIMIT)
-    with fencelock.connect(server.url, dialect="redis-py") as locks:
+    with tolerant_client(server.url, dialect="redis-py") as locks:
         with locks.lock(name):
             assert not theirs.acquire(blocking=False)
         with theirs:
@@ -164,7 +168,7 @@ def test_url_of_redis_py_selects_the_same_lock(name: str) -> None:
 
 
 def test_contention_with_redis_py(server: Redis, name: str, tmp_path: Path) -> None:
-    with fencelock.connect(server.url, dialect="redis-py") as locks, ThreadPoolExecutor(4) as pool:
+    with tolerant_client(server.url, dialect="redis-py") as locks, ThreadPoolExecutor(4) as pool:
 
         def work(lock: fencelock.Lock) -> None:
             for _ in range(50):
