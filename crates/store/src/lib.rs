@@ -28,6 +28,8 @@ mod forward;
 #[doc(hidden)]
 pub mod lookup;
 mod memory;
+#[doc(hidden)]
+pub mod misplaced_password;
 mod reply;
 mod restart;
 mod round_trip;

@@ -17,7 +17,8 @@ use fencelock::{
 use crate::base::console::Console;
 use crate::base::failure::Failure;
 use crate::base::redact::{
-    has_store_password, is_postgres, mask_joined_passwords, without_lone_user, without_password,
+    has_store_password, is_postgres, mask_joined_passwords, mask_misplaced_credentials,
+    without_lone_user, without_password,
 };
 use crate::settings::{Config, Dialect, Origin, Settings, Sourced, sqlite_path};
 
@@ -227,21 +228,9 @@ impl Store {
     /// Returns a node's name for messages: its URL without the password, or a placeholder if the
     /// URL is invalid, because the password could then be anywhere in it.
     pub(crate) fn label(&self, node: &Node) -> String {
-        let mut built = self.builder(node, self.selected_dialect()).build();
-        if built.is_err() {
-            // The fault may be in another setting.
-            built = Client::builder(&node.url).build();
-        }
-        let Ok(client) = built else { return "(invalid URL)".to_owned() };
-
-        // These differ only where the library has hidden what may be a misplaced password.
-        let display = client.store_display();
-        if display == client.store_identity() {
-            return node.shown();
-        }
-
-        let url = display.split_once(" (").map_or(&*display, |(url, _key_format)| url);
-        url.to_owned()
+        let is_valid = Client::builder(&node.url).build().is_ok()
+            || self.builder(node, self.selected_dialect()).build().is_ok();
+        if is_valid { node.shown() } else { "(invalid URL)".to_owned() }
     }
 
     /// Describes the store and where it was selected, for `--verbose`.
@@ -364,7 +353,21 @@ impl Store {
 impl Node {
     /// Returns the URL without its password. Only safe to print if the URL is valid.
     fn shown(&self) -> String {
-        let url = without_password(&self.url);
+        self.masked_url().unwrap_or_else(|| self.without_passwords(&self.url))
+    }
+
+    /// Returns the URL for a message if its credentials are misplaced. It selects no store.
+    fn masked_url(&self) -> Option<String> {
+        if !self.is_redis() {
+            return None;
+        }
+
+        let masked = mask_misplaced_credentials(&self.url)?;
+        Some(self.without_passwords(&masked))
+    }
+
+    fn without_passwords(&self, url: &str) -> String {
+        let url = without_password(url);
         if self.is_redis() { mask_joined_passwords(&url) } else { url }
     }
 
@@ -382,7 +385,7 @@ impl Node {
     }
 
     fn exported_url(&self) -> String {
-        let url = self.shown();
+        let url = self.without_passwords(&self.url);
         // A relative path would select another store if the command changes directory.
         if let Some(path) = sqlite_path(&url)
             && let Ok(absolute) = std::path::absolute(path)

@@ -2,8 +2,8 @@
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::Fixture;
 use crate::support::terminal::Terminal;
+use crate::support::{Fixture, PATIENT};
 
 const SECRET: &str = "s3cret-pass";
 
@@ -69,7 +69,7 @@ fn blank_lines_in_the_file_are_ignored() {
 #[test]
 fn refusal_mentions_white_space_around_the_password() {
     let servers = [server(), server(), server()];
-    let urls = servers.each_ref().map(|server| format!("redis://{}/0", server.addr()));
+    let urls = servers.each_ref().map(|server| format!("redis://{}/0?{PATIENT}", server.addr()));
     let sources = ["--store-password-file=password", "--store-password-command=cat password"];
 
     for store in [urls[0].clone(), urls.join(" ")] {
@@ -252,6 +252,7 @@ fn password_before_each_host_is_not_printed() {
 
     assert_hidden("redis+cluster://SECRET@HOST,SECRET@HOST", &server);
     assert_hidden("redis+sentinel://SECRET@HOST,SECRET@HOST/main", &server);
+    assert_hidden("redis+cluster://SECRET:@HOST,SECRET:@HOST", &server);
     assert_hidden("redis://SECRET@HOST,SECRET@HOST", &server);
 }
 
@@ -273,6 +274,22 @@ fn password_after_a_wrong_separator_is_not_printed() {
     assert_hidden("rediss://HOST?ca=/missing.pem?password=SECRET", &open);
     assert_hidden("redis+sentinel://HOST/main?sentinel_user=app;sentinel_pass=SECRET", &server());
     assert_hidden("postgres://HOST/db?user=app;password=SECRET", &open);
+}
+
+#[test]
+fn hint_hides_the_misplaced_password_of_a_quorums_node() {
+    let servers = [RedisServer::start(), RedisServer::start(), RedisServer::start()];
+    let healthy = Fixture::on_quorum(&servers);
+    assert_eq!(healthy.run(["init", "-q"]).code, 0);
+    healthy.acquire(&["job", "--ttl", "60s"]);
+
+    let [first, second, _] = servers.each_ref().map(|it| format!("{}?{PATIENT}", it.url()));
+    let mistyped = format!("unix:///madeUpSecret@{}", servers[2].unix_socket().display());
+    let fixture = Fixture::at(&format!("{first} {second} {mistyped}"));
+    let ended = fixture.run(["run", "job", "--no-wait", "--", "true"]);
+
+    assert!(ended.stderr.contains("--store"), "{ended:?}");
+    assert!(!ended.stderr.contains("madeUpSecret"), "{ended:?}");
 }
 
 #[test]

@@ -149,6 +149,7 @@ fn at_sign_in_an_ordinary_user_or_path_is_shown() {
     for url in [
         "redis+cluster://me@example.com:secret@a:1,b:2",
         "redis+cluster://app:se@cr,et@a:1,b:2",
+        "redis://me%40example.com:a,b@h",
         "unix:///run/redis@main/socket",
         "unix:///mnt/@/run/socket",
         "unix:///@/run/socket",

@@ -40,7 +40,8 @@ impl Store {
             return " --distributed".to_owned();
         }
 
-        let urls = self.nodes.iter().map(Node::exported_url);
+        let printable = |node: &Node| node.masked_url().unwrap_or_else(|| node.exported_url());
+        let urls = self.nodes.iter().map(printable);
         urls.map(|url| flag("--store", &url)).collect()
     }
 

@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use fencelock_store::StoreError;
+use fencelock_store::{
+    StoreError,
+    misplaced_password::{mask_option, mask_socket, spans_hosts},
+};
 
 use super::{RedisUrl, config};
 
@@ -50,45 +53,16 @@ pub(super) fn user_may_be_secret(url: &RedisUrl) -> bool {
     // A lone user is never sent, and may be a password without its colon.
     let is_lone = !url.has_password();
 
-    // `SECRET@a:1,SECRET@b:2` has the user `SECRET@a` and the password `1,SECRET`.
-    let has_comma = url.password.as_ref().is_some_and(|password| password.reveal().contains(','));
-    let spans_hosts = user.contains('@') && has_comma;
+    let password = url.password.as_ref().map_or("", |password| password.reveal());
+    let credentials = format!("{user}:{password}");
+    let has_joined_password = mask_option(user) != *user;
 
-    is_lone || spans_hosts || password_start(user).is_some()
+    is_lone || spans_hosts(&credentials) || has_joined_password
 }
 
-/// Returns a socket's path for a message. In `unix:///:SECRET@/path`, the third slash has made the
-/// credentials part of the path.
+/// Returns a socket's path for a message.
 pub(crate) fn shown_socket(path: &Path) -> String {
-    let path = path.to_string_lossy().into_owned();
-    let Some((credentials, socket)) = path.trim_start_matches('/').rsplit_once("@/") else {
-        return path;
-    };
-
-    // Btrfs has ordinary paths such as `/@/run` and `/mnt/@/run`.
-    let user = credentials.split(':').next().unwrap_or_default();
-    if credentials.is_empty() || user.contains('/') {
-        return path;
-    }
-
-    format!("/***@/{socket}")
-}
-
-/// Returns an option's value for a message.
-pub(crate) fn shown_option(value: &str) -> String {
-    match password_start(value) {
-        Some(start) => format!("{}***", &value[..start]),
-        None => value.to_owned(),
-    }
-}
-
-/// Finds a password that a wrong separator has put in another option, as in `app;password=SECRET`.
-///
-/// The command line's `mask_joined_passwords` finds these in the text of a URL.
-fn password_start(value: &str) -> Option<usize> {
-    let value = value.to_ascii_lowercase();
-    let end_of = |name: &str| value.find(name).map(|at| at + name.len());
-    ["pass=", "password="].into_iter().filter_map(end_of).min()
+    mask_socket(&path.to_string_lossy())
 }
 
 #[cfg(test)]
