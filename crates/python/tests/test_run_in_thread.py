@@ -86,6 +86,22 @@ def test_work_has_another_thread_and_the_callers_context(job: Lock, via: Callabl
     assert seen == "first"
 
 
+@pytest.mark.parametrize(("via", "expected"), [(None, "replica"), (sync_to_async, "primary")])
+def test_context_comes_back_if_via_returns_it(job: Lock, via: Callable, expected: str) -> None:
+    database = contextvars.ContextVar("database", default="replica")
+
+    def work(held: Guard) -> None:
+        database.set("primary")  # A Django router can do this after a write.
+        raise KeyError
+
+    async def view() -> str:
+        with pytest.raises(KeyError):
+            await job.run_in_thread(work, via=via)
+        return database.get()
+
+    assert asyncio.run(view()) == expected
+
+
 def test_via_chooses_the_thread(job: Lock) -> None:
     # Under WSGI, Django calls an async view like this, and its connections belong to this thread.
     view = async_to_sync(job.run_in_thread)
