@@ -48,20 +48,32 @@ with_each_queue = pytest.mark.parametrize(
 )
 
 
-def report() -> None:
-    """Stands for the work."""
+@pytest.fixture
+def report(name: str) -> Callable:
+    def work() -> None: ...
+
+    work.__qualname__ = name  # A process warns once of each name.
+    return work
 
 
 @with_each_queue
-def test_locked_above_a_task_warns(register: Callable, caplog: pytest.LogCaptureFixture) -> None:
-    fencelock.connect("memory:").locked("nightly")(register(report))
+def test_locked_above_a_task_warns_once(
+    register: Callable, report: Callable, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    locks = fencelock.connect("memory:")
+    task = register(report)
+
+    locks.locked("nightly")(task)
+    locks.locked("nightly")(task)
 
     assert caplog.text.count("put `locked` below") == 1
-    assert "task `report`" in caplog.text
+    assert f"task `{__name__}.{name}`" in caplog.text
 
 
 @with_each_queue
-def test_locked_below_a_task_is_quiet(register: Callable, caplog: pytest.LogCaptureFixture) -> None:
+def test_locked_below_a_task_is_quiet(
+    register: Callable, report: Callable, caplog: pytest.LogCaptureFixture
+) -> None:
     register(fencelock.connect("memory:").locked("nightly")(report))
 
     assert "put `locked` below" not in caplog.text
