@@ -56,10 +56,10 @@ async fn introductory_examples_run() {
 #[tokio::test]
 async fn redlock_example_runs_in_memory_and_on_three_servers() {
     redlock_example::example(&[]).await.expect("the example succeeds");
+
     let servers = [(); 3].map(|()| RedisServer::start());
-    redlock_example::example(&servers.each_ref().map(RedisServer::url))
-        .await
-        .expect("the example succeeds");
+    let urls = servers.each_ref().map(|server| format!("{}?request_timeout=30s", server.url()));
+    redlock_example::example(&urls).await.expect("the example succeeds");
 }
 
 #[tokio::test]

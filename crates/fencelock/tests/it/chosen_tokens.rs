@@ -15,13 +15,14 @@ use tokio::task::JoinHandle;
 
 use crate::{
     redislock::{Fixture, HOUR, MINUTE, assert_ttl, try_take},
-    support::until,
+    support::{quorum_builder, tolerant_builder, until},
 };
 
 fn quorum(servers: &[RedisServer]) -> fencelock::config::QuorumBuilder {
-    Client::quorum_builder(servers.iter().map(RedisServer::url))
+    // A refresh waits one node timeout for a frozen server.
+    quorum_builder(servers)
         .restart_guard(RestartGuard::Off)
-        .node_timeout(Duration::from_secs(2))
+        .node_timeout(Duration::from_secs(5))
         .max_ttl(HOUR)
 }
 
@@ -29,10 +30,10 @@ async fn on_every_store(check: impl AsyncFn(Client)) {
     let servers = [(); 3].map(|()| RedisServer::start());
     let folder = tempfile::tempdir().unwrap();
     let file = format!("sqlite:{}", folder.path().join("locks.db").display());
-    let redis = |db, dialect| Client::builder(servers[0].url_with_db(db)).dialect(dialect).build();
+    let redis = |db, dialect| tolerant_builder(servers[0].url_with_db(db)).dialect(dialect).build();
     for client in [
-        Client::builder("memory:").build(),
-        Client::builder(file).build(),
+        tolerant_builder("memory:").build(),
+        tolerant_builder(file).build(),
         redis(1, "native"),
         redis(2, "redislock"),
         redis(3, "redislock-fenced"),
@@ -83,15 +84,15 @@ async fn retake_replaces_the_holder_its_metadata_and_its_ttl() {
 async fn retake_works_on_a_cluster_needs_extended() {
     let cluster = RedisCluster::start();
     for dialect in ["native", "redislock", "redislock-fenced"] {
-        check_retake(Client::builder(cluster.url()).dialect(dialect).build().unwrap()).await;
+        check_retake(tolerant_builder(cluster.url()).dialect(dialect).build().unwrap()).await;
     }
 }
 
 #[tokio::test]
 async fn retake_works_with_the_strict_restart_guard() {
     let server = RedisServer::start();
-    let _ = Client::builder(server.url()).initialise(HOUR, IfUsed::Refuse).await.unwrap();
-    let strict = Client::builder(server.url()).restart_guard(RestartGuard::Strict(HOUR));
+    let _ = tolerant_builder(server.url()).initialise(HOUR, IfUsed::Refuse).await.unwrap();
+    let strict = tolerant_builder(server.url()).restart_guard(RestartGuard::Strict(HOUR));
     check_retake(strict.build().unwrap()).await;
 }
 
@@ -203,7 +204,7 @@ async fn redislock_quorum_compares_whole_values_and_rejects_chosen_tokens() {
 async fn refresh_and_ttl_work_in_other_dialects() {
     let server = RedisServer::start();
     for dialect in ["native", "plain", "redsync", "redisson", "symfony"] {
-        let locks = Client::builder(server.url()).dialect(dialect).build().unwrap();
+        let locks = tolerant_builder(server.url()).dialect(dialect).build().unwrap();
         let guard = locks.mutex(dialect).lock().await.unwrap();
         for ttl in [MINUTE, HOUR, MINUTE] {
             guard.refresh(ttl).await.unwrap();
@@ -310,7 +311,7 @@ async fn unsupported_combinations_fail_before_anything_is_written() {
     let redis = Fixture::new();
     let worker = |dialect| {
         chosen(
-            Client::builder(redis.server.url()).dialect(dialect).build().unwrap().mutex("k"),
+            tolerant_builder(redis.server.url()).dialect(dialect).build().unwrap().mutex("k"),
             "w",
         )
     };

@@ -15,13 +15,15 @@ use fencelock::{
 };
 use fencelock_testkit::RedisCluster;
 
+use crate::support::SHORT_TTL;
+
 /// These names are in three slots, one on each server.
 pub(crate) const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
 
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 
 pub(crate) async fn client(cluster: &RedisCluster) -> Client {
-    fencelock::connect(cluster.url()).await.unwrap()
+    fencelock::connect(format!("{}?request_timeout=30s", cluster.url())).await.unwrap()
 }
 
 /// Waits until all names are free. Dropped guards are released in the background.
@@ -99,7 +101,7 @@ async fn set_is_lost_with_any_of_its_members_needs_extended() {
     let cluster = RedisCluster::start();
     let locks = client(&cluster).await;
     for taken in NAMES {
-        let set = locks.mutexes(NAMES).ttl(Duration::from_secs(1)).across_slots();
+        let set = locks.mutexes(NAMES).ttl(SHORT_TTL).across_slots();
         let set = set.lock().await.unwrap();
         locks.danger().force_release(taken).await.unwrap();
         let lost = tokio::time::timeout(SOON, set.lost()).await;
@@ -141,7 +143,7 @@ async fn sets_in_opposite_order_do_not_deadlock() {
 async fn work_under_a_set_is_dropped_when_a_member_is_lost() {
     let cluster = RedisCluster::start();
     let locks = client(&cluster).await;
-    let set = locks.mutexes(NAMES).ttl(Duration::from_secs(1)).across_slots();
+    let set = locks.mutexes(NAMES).ttl(SHORT_TTL).across_slots();
     let inside = locks.clone();
     let nested = set
         .run(|held| async move {

@@ -419,7 +419,7 @@ async fn leaked_lease_ends_at_max_hold() {
 #[tokio::test]
 async fn limits_apply_on_every_store() {
     for store in TestStore::all_variants() {
-        let client = &store.client();
+        let client = &store.tolerant_client();
         let what = client.store_display();
         for ttl in [millis(300), millis(60_000)] {
             let started = Instant::now();

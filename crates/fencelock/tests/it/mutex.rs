@@ -5,14 +5,14 @@ use std::time::Instant;
 use fencelock::{Attempt, ErrorKind, Released, config::Renew};
 
 use crate::support::{
-    TIMEOUT, TestStore, background_runtime, is_free, millis, take, until_free, within,
+    SHORT_TTL, TIMEOUT, TestStore, background_runtime, is_free, millis, take, until_free, within,
 };
 
 #[tokio::test]
 async fn lock_is_renewed_past_its_ttl_and_released() {
     let stores = TestStore::all_variants();
     let each = stores.iter().map(async |store| {
-        let client = &store.client();
+        let client = &store.tolerant_client();
         let what = client.store_display();
         let name = "job";
         // This TTL is long enough for a loaded machine.
@@ -35,7 +35,7 @@ async fn lock_is_renewed_past_its_ttl_and_released() {
 #[tokio::test]
 async fn sets_tickets_runs_and_drops_work() {
     for store in TestStore::all_variants() {
-        let client = &store.client();
+        let client = &store.tolerant_client();
         let what = client.store_display();
         if client.capabilities().max_names > 1 {
             let set = client.mutexes(["a", "b"]).lock().await.unwrap();
@@ -70,9 +70,9 @@ async fn sets_tickets_runs_and_drops_work() {
 #[test]
 fn guard_outlives_its_runtime() {
     for store in TestStore::all_variants() {
-        let client = &store.client();
+        let client = &store.tolerant_client();
         let first = background_runtime();
-        let guard = first.block_on(take(client.mutex("job").ttl(millis(1_500))));
+        let guard = first.block_on(take(client.mutex("job").ttl(SHORT_TTL)));
         first.shutdown_timeout(millis(100));
         background_runtime().block_on(async {
             for _ in 0..3 {
@@ -90,9 +90,9 @@ fn guard_outlives_its_runtime() {
 #[tokio::test]
 async fn late_release_does_not_free_the_next_holders_lock() {
     for store in TestStore::all_variants() {
-        let client = &store.client();
+        let client = &store.tolerant_client();
         let what = client.store_display();
-        let late = client.mutex("job").ttl(millis(60)).renewal(Renew::Manual);
+        let late = client.mutex("job").ttl(millis(1_000)).renewal(Renew::Manual);
         let late = late.lock().await.unwrap();
         within(late.lost()).await;
         let next = within(client.mutex("job").lock()).await.unwrap();

@@ -13,6 +13,8 @@ use fencelock_testkit::RedisServer;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::support::tolerant_builder;
+
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A registry on each kind of store, with the server and directory behind them.
@@ -27,9 +29,9 @@ impl Registries {
         let server = RedisServer::start();
         let folder = tempfile::tempdir().unwrap();
         let file = format!("sqlite:{}", folder.path().join("locks.db").display());
-        let client = |url: &str| Client::builder(url).build().unwrap();
+        let client = |url: &str| tolerant_builder(url).build().unwrap();
         let dialect = |name, prefix| {
-            let builder = Client::builder(server.url_with_db(1)).dialect(name);
+            let builder = tolerant_builder(server.url_with_db(1)).dialect(name);
             builder.key_prefix(prefix).build().unwrap()
         };
         let settings = RegistrySettings::default();
@@ -262,7 +264,8 @@ async fn keys_match_those_of_the_other_libraries() {
         assert_eq!(guard.release().await, Released::Held);
         assert_eq!(key(database, at), redis::Value::Int(0), "{registry:?}");
     }
-    let spring = Client::builder(server.url()).dialect("spring").key_prefix("reg").build().unwrap();
+    let spring =
+        tolerant_builder(server.url()).dialect("spring").key_prefix("reg").build().unwrap();
     let error = spring.registry("reg").obtain("k").try_lock().await.unwrap_err();
     assert!(error.to_string().contains("registry key"), "{error}");
 }

@@ -14,7 +14,7 @@ use fencelock::{
 };
 
 use crate::support::{
-    Simulation, TIMEOUT, TestStore, millis, name, poll_once, secs, take, until, within,
+    SHORT_TTL, Simulation, TIMEOUT, TestStore, millis, name, poll_once, secs, take, until, within,
 };
 
 #[tokio::test]
@@ -216,7 +216,7 @@ async fn revoke_within_fails_if_the_store_is_down_at_its_deadline() {
 #[tokio::test]
 async fn revocation_works_on_every_store_that_supports_it() {
     for store in TestStore::all_variants() {
-        let client = &store.client();
+        let client = &store.tolerant_client();
         let what = client.store_display();
         let guard = take(client.mutex("job").ttl(millis(60_000))).await;
         if client.capabilities().dialect == "plain" {
@@ -235,7 +235,7 @@ async fn revocation_works_on_every_store_that_supports_it() {
         let (asked, given) = tokio::join!(asked, giving);
         assert_eq!((asked.unwrap(), given), (Revoked::Released, Released::Held), "{what}");
 
-        let guard = take(client.mutex("job").ttl(millis(600))).await;
+        let guard = take(client.mutex("job").ttl(SHORT_TTL)).await;
         let answer = client.revoke("job").await.unwrap();
         assert!(
             matches!(&answer, Revoked::Requested(holder) if holder.revoked),

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use fencelock::{Attempt, Client, Guard, LockName, Mutex, admin::Inspection};
+use fencelock::{
+    Attempt, Client, Guard, LockName, Mutex, admin::Inspection, config::ClientBuilder,
+};
 
 use crate::support::{TIMEOUT, millis, until_async};
 
@@ -13,6 +15,11 @@ pub(crate) fn name(text: &str) -> LockName {
 /// Creates a client with the default settings.
 pub(crate) fn client_at(url: impl AsRef<str>) -> Client {
     Client::builder(url).build().expect("a valid URL")
+}
+
+/// Prepares a client whose requests do not time out on a loaded machine.
+pub(crate) fn tolerant_builder(url: impl AsRef<str>) -> ClientBuilder {
+    Client::builder(url).request_timeout(TIMEOUT).connect_timeout(TIMEOUT)
 }
 
 /// Connects within [`TIMEOUT`], however short the client's request timeout is.

@@ -123,7 +123,15 @@ impl TestStore {
 
     /// Creates two connected clients, which stand in for two processes.
     pub(crate) fn pair(&self) -> (Client, Client) {
-        let pair = (self.client(), self.client());
+        Self::connected((self.client(), self.client()))
+    }
+
+    /// Works like [`Self::pair`], with [tolerant clients](Self::tolerant_client).
+    pub(crate) fn tolerant_pair(&self) -> (Client, Client) {
+        Self::connected((self.tolerant_client(), self.tolerant_client()))
+    }
+
+    fn connected(pair: (Client, Client)) -> (Client, Client) {
         // A client that does not know the store's clock cannot give its request a deadline. The
         // keeper would have to track such a request for the whole TTL if it were cancelled.
         let connect = || {

@@ -15,6 +15,10 @@ pub(crate) const TIMEOUT: Duration = secs(20);
 /// The limit for work that is slow on a loaded machine.
 pub(crate) const LONG_TIMEOUT: Duration = secs(60);
 
+/// The TTL in a test that waits for a renewal or an expiry in real time. A renewal gets only a
+/// sixth of the TTL, so a loaded machine can lose a shorter lease.
+pub(crate) const SHORT_TTL: Duration = secs(3);
+
 pub(crate) const fn millis(n: u64) -> Duration {
     Duration::from_millis(n)
 }

@@ -5,7 +5,7 @@ use fencelock_testkit::RedisServer;
 
 use crate::{
     capture::{install, text},
-    support::{millis, secs, until},
+    support::{SHORT_TTL, secs, until},
 };
 
 const PASSWORD: &str = "o9f2-not-to-be-seen-4411";
@@ -39,7 +39,7 @@ async fn output_contains_no_password_or_token() {
     locks.lease(names, old).renew(secs(5)).await.unwrap_err();
     drop(guard);
 
-    let guard = locks.mutex("secret:lost").ttl(millis(900)).lock().await.unwrap();
+    let guard = locks.mutex("secret:lost").ttl(SHORT_TTL).lock().await.unwrap();
     tokens.push(guard.token());
     locks.danger().force_release("secret:lost").await.unwrap();
     guard.lost().await;
@@ -47,7 +47,7 @@ async fn output_contains_no_password_or_token() {
     let wrong = server.url().replace(PASSWORD, "Wrong-but-also-secret-5150");
     let stranger = Client::builder(wrong).build().unwrap();
     stranger.mutex("secret:job").try_lock().await.unwrap_err();
-    let guard = locks.mutex("secret:gone").ttl(millis(900)).lock().await.unwrap();
+    let guard = locks.mutex("secret:gone").ttl(SHORT_TTL).lock().await.unwrap();
     tokens.push(guard.token());
     server.kill();
     guard.lost().await;

@@ -10,7 +10,7 @@ use fencelock::{Client, ErrorKind, FencingToken, admin::Inspection, election::Ob
 use fencelock_testkit::RedisServer;
 use tokio::sync::{mpsc, watch};
 
-use crate::support::{quorum_builder, quorum_servers, secs};
+use crate::support::{quorum_builder, quorum_servers, secs, tolerant_builder};
 
 /// A limit that only a fault reaches, even on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -98,7 +98,7 @@ fn four(connect: impl Fn() -> Client) -> [Client; 4] {
 #[tokio::test]
 async fn observer_sees_all_terms_in_order_on_redis() {
     let server = RedisServer::start();
-    let clients = four(|| Client::builder(server.url()).build().unwrap());
+    let clients = four(|| tolerant_builder(server.url()).build().unwrap());
     three_candidates_and_an_observer(clients).await;
 }
 
@@ -106,7 +106,7 @@ async fn observer_sees_all_terms_in_order_on_redis() {
 async fn observer_sees_all_terms_in_order_on_sqlite() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("sqlite:{}", folder.path().join("locks.db").display());
-    three_candidates_and_an_observer(four(|| Client::builder(&url).build().unwrap())).await;
+    three_candidates_and_an_observer(four(|| tolerant_builder(&url).build().unwrap())).await;
 }
 
 #[tokio::test]
@@ -121,7 +121,7 @@ async fn resignation_elects_the_next_before_the_lease_expires() {
     let folder = tempfile::tempdir().unwrap();
     let file = format!("sqlite:{}", folder.path().join("locks.db").display());
     for url in [server.url(), file] {
-        let clients = four(|| Client::builder(&url).build().unwrap());
+        let clients = four(|| tolerant_builder(&url).build().unwrap());
         let ttl = secs(600);
         let mut leadership = clients[0].election("job").ttl(ttl).campaign("0").await.unwrap();
         let mut worst = Duration::ZERO;
@@ -154,7 +154,7 @@ async fn resignation_elects_the_next_before_the_lease_expires() {
 #[tokio::test]
 async fn unfenced_dialect_requires_allow_unfenced() {
     let server = RedisServer::start();
-    let client = || Client::builder(server.url()).dialect("plain").build().unwrap();
+    let client = || tolerant_builder(server.url()).dialect("plain").build().unwrap();
     let (one, other) = (client(), client());
     let error = one.election("job").campaign("").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");

@@ -5,7 +5,9 @@ use std::time::Instant;
 use fencelock::{Client, LossReason, Released, Wait, sync::LeaseState};
 use fencelock_testkit::{Proxy, RedisServer};
 
-use crate::support::{client_at, connect_and_load_scripts, is_free, millis, take, within};
+use crate::support::{
+    SHORT_TTL, client_at, connect_and_load_scripts, is_free, millis, take, within,
+};
 
 #[tokio::test]
 async fn absent_server_is_reported_quickly_without_the_password() {
@@ -29,7 +31,7 @@ async fn lost_reply_is_retried_and_leaves_nothing() {
     let server = RedisServer::start();
     let proxy = Proxy::start(&server);
     let direct = client_at(server.url());
-    let through = Client::builder(proxy.url()).request_timeout(millis(200)).build().unwrap();
+    let through = Client::builder(proxy.url()).request_timeout(millis(2_000)).build().unwrap();
     connect_and_load_scripts(&through).await;
 
     proxy.drop_next_replies(1);
@@ -62,7 +64,7 @@ async fn holder_and_waiter_survive_a_broken_connection() {
     let proxy = Proxy::start(&server);
     let through = client_at(proxy.url());
     let direct = client_at(server.url());
-    let guard = take(through.mutex("held").ttl(millis(1_500))).await;
+    let guard = take(through.mutex("held").ttl(SHORT_TTL)).await;
     let blocker = take(direct.mutex("waited").ttl(millis(30_000))).await;
     let mutex = through.mutex("waited");
     let waiter = tokio::spawn(async move { mutex.lock().await });

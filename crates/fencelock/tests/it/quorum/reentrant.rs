@@ -7,12 +7,12 @@ use fencelock_store::{ManualClock, MemoryStore};
 use fencelock_testkit::RedisServer;
 use tokio::{sync::Notify, task::JoinHandle, time::timeout};
 
-use crate::support::{TIMEOUT, quorum_builder, quorum_servers, until_async};
+use crate::support::{TIMEOUT, quorum_builder, quorum_servers, tolerant_builder, until_async};
 
 const DIALECTS: [&str; 2] = ["native", "redisson"];
 
 async fn until_holds(server: &RedisServer, dialect: &str, count: u32) {
-    let client = Client::builder(server.url()).dialect(dialect).build().unwrap();
+    let client = tolerant_builder(server.url()).dialect(dialect).build().unwrap();
     let lock = client.reentrant("n", "a");
     until_async(&format!("{dialect}: {count} holds"), async || {
         lock.hold_count().await.ok() == Some(count)

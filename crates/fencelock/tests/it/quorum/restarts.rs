@@ -9,7 +9,7 @@ use fencelock::{
 use fencelock_testkit::{Proxy, RedisServer};
 use tokio::time::sleep;
 
-use crate::support::{quorum_builder, quorum_builder_at, quorum_servers};
+use crate::support::{quorum_builder, quorum_builder_at, quorum_servers, tolerant_builder};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -104,7 +104,7 @@ async fn client_with_a_smaller_maximum_keeps_a_restarted_server_out_for_the_reco
     let long = quorum_builder(&servers).max_ttl(HOUR).quorum(3).build().unwrap();
     let _guard = long.mutex("n").ttl(HOUR).lock().await.unwrap();
     // The lease now rests on servers 0 and 1, and server 1 loses it.
-    let third = Client::builder(servers[2].url()).build().unwrap();
+    let third = tolerant_builder(servers[2].url()).build().unwrap();
     let _ = third.danger().force_release("n").await.unwrap();
     servers[1].restart();
     servers[1].clock().advance(HOUR / 2);

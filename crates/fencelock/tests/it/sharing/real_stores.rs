@@ -47,7 +47,7 @@ async fn until_waiting(client: &Client, name: &str, count: u32, what: &str) {
 #[tokio::test]
 async fn store_without_sharing_returns_unsupported() {
     let store = TestStore::redis("plain");
-    let client = store.client();
+    let client = store.tolerant_client();
     assert!(!client.capabilities().modes.any_shared());
     let (rwlock, semaphore) = (client.rwlock("k"), client.semaphore("k", 2));
     let (reentrant, latch) = (client.reentrant("k", "me"), client.latch("k", 1));
@@ -77,7 +77,7 @@ async fn store_without_sharing_returns_unsupported() {
 #[tokio::test]
 async fn readers_share_and_waiters_are_served_in_order() {
     for store in TestStore::all() {
-        let (one, other) = &store.pair();
+        let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let (lock, theirs) = (one.rwlock("k").ttl(TTL), other.rwlock("k").ttl(TTL));
         let first = granted(lock.try_read().await, &what);
@@ -114,7 +114,7 @@ async fn readers_share_and_waiters_are_served_in_order() {
 #[tokio::test]
 async fn downgrade_lets_readers_in_and_keeps_writers_out() {
     for store in TestStore::all() {
-        let (one, other) = &store.pair();
+        let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let (lock, theirs) = (one.rwlock("k").ttl(TTL), other.rwlock("k").ttl(TTL));
         let writer = granted(lock.try_write().await, &what);
@@ -140,7 +140,7 @@ async fn downgrade_lets_readers_in_and_keeps_writers_out() {
 #[tokio::test]
 async fn large_permit_request_keeps_its_position() {
     for store in TestStore::all() {
-        let (one, other) = &store.pair();
+        let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let (own, theirs) = (one.semaphore("gpu", 4).ttl(TTL), other.semaphore("gpu", 4).ttl(TTL));
         let two = granted(own.try_acquire_many(2).await, &what);
@@ -172,7 +172,7 @@ async fn large_permit_request_keeps_its_position() {
 #[tokio::test]
 async fn limit_mismatch_is_reported_and_the_limit_can_be_changed() {
     for store in TestStore::all() {
-        let (one, other) = &store.pair();
+        let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let (own, theirs) = (one.semaphore("gpu", 2).ttl(TTL), other.semaphore("gpu", 3).ttl(TTL));
         let permit = granted(own.try_acquire().await, &what);
@@ -206,7 +206,7 @@ async fn limit_mismatch_is_reported_and_the_limit_can_be_changed() {
 #[tokio::test]
 async fn owner_reenters_and_frees_the_lock_with_its_last_hold() {
     for store in TestStore::all() {
-        let (one, other) = &store.pair();
+        let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let (own, same) = (one.reentrant("k", "job-7").ttl(TTL), other.reentrant("k", "job-7"));
         let outer = granted(own.try_lock().await, &what);
@@ -237,7 +237,7 @@ async fn owner_reenters_and_frees_the_lock_with_its_last_hold() {
 #[tokio::test]
 async fn latch_opens_for_all_waiters_and_counts_each_step_once() {
     for store in TestStore::all() {
-        let (one, other) = &store.pair();
+        let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let (own, theirs) = (one.latch("ready", 2), other.latch("ready", 2));
         assert_eq!(own.remaining().await.unwrap(), 2, "{what}");
@@ -270,7 +270,7 @@ async fn latch_opens_for_all_waiters_and_counts_each_step_once() {
 #[tokio::test]
 async fn barrier_releases_all_parties_with_one_leader() {
     for store in TestStore::all() {
-        let (one, other) = &store.pair();
+        let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let mut last = None;
         for round in 0..3 {
@@ -297,7 +297,7 @@ async fn barrier_releases_all_parties_with_one_leader() {
 #[tokio::test]
 async fn composite_takes_all_or_nothing() {
     for store in TestStore::all() {
-        let (one, other) = &store.pair();
+        let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let parts = |client: &Client| {
             [
@@ -345,7 +345,7 @@ async fn composite_takes_all_or_nothing() {
 #[tokio::test]
 async fn queue_entry_is_kept_across_waits() {
     for store in TestStore::all() {
-        let (one, other) = &store.pair();
+        let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let semaphore = one.semaphore("gpu", 3).ttl(TTL);
         let held = granted(other.semaphore("gpu", 3).ttl(TTL).try_acquire_many(3).await, &what);
@@ -373,7 +373,7 @@ async fn queue_entry_is_kept_across_waits() {
 #[tokio::test]
 async fn scoped_work_gets_its_handle_and_releases() {
     for store in TestStore::all() {
-        let (one, other) = &store.pair();
+        let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let lock = one.rwlock("k").ttl(TTL);
         let number = lock.run_read(|held| async move { held.shared_token() }).await.unwrap();
@@ -405,7 +405,7 @@ async fn scoped_work_gets_its_handle_and_releases() {
 #[tokio::test]
 async fn leaked_share_is_renewed_and_released_by_token() {
     for store in TestStore::all() {
-        let (one, other) = &store.pair();
+        let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let reader = granted(one.rwlock("k").ttl(TTL).try_read().await, &what);
         let lease = reader.leak().await.unwrap();
@@ -428,7 +428,7 @@ mod semaphore_example;
 #[tokio::test]
 async fn examples_run() {
     for store in TestStore::all() {
-        let client = &store.client();
+        let client = &store.tolerant_client();
         let what = client.store_display();
         soon(&what, rwlock_example::example(client)).await.expect("the example succeeds");
         soon(&what, semaphore_example::example(client)).await.expect("the example succeeds");

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use fencelock::{Client, Released, config::Renew};
+use fencelock::{Released, config::Renew};
 use fencelock_testkit::RedisServer;
+
+use crate::support::tolerant_builder;
 
 const INNER_TTL: Duration = Duration::from_secs(3);
 
@@ -12,7 +14,7 @@ async fn expired_inner_hold_does_not_outlast_the_last_release() {
     let server = RedisServer::start();
     let mut cases = Vec::new();
     for dialect in ["native", "redisson", "redisson-fenced"] {
-        let client = Client::builder(server.url()).dialect(dialect).build().unwrap();
+        let client = tolerant_builder(server.url()).dialect(dialect).build().unwrap();
         for (renewal, is_inner_first) in
             [(Renew::Manual, true), (Renew::Manual, false), (Renew::Auto, true)]
         {

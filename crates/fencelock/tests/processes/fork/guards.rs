@@ -12,7 +12,7 @@ use fencelock::{
     testing::{FaultyStore, MemoryStore, Operation},
 };
 
-use crate::support::runtime;
+use crate::support::{SHORT_TTL, runtime};
 
 /// Runs the checks in the child, and returns zero or the number of the check that failed.
 fn child(client: Client, guard: fencelock::Guard, calls: impl Fn() -> u64) -> i32 {
@@ -58,7 +58,7 @@ fn scenario() {
     let store = FaultyStore::new(MemoryStore::new());
     let client = Client::with_store(Arc::new(store.clone()) as Arc<dyn Store>);
     let runtime = runtime();
-    let mutex = client.mutex("job").ttl(Duration::from_millis(600));
+    let mutex = client.mutex("job").ttl(SHORT_TTL);
     let guard = runtime.block_on(mutex.lock()).unwrap();
     drop(mutex);
     let calls = {

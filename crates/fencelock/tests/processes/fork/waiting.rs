@@ -22,11 +22,9 @@ use fencelock::{
 use fencelock_testkit::RedisServer;
 use tokio::runtime::Runtime;
 
-use crate::support::runtime;
+use crate::support::{SHORT_TTL, runtime, tolerant_builder};
 
 const SOON: Duration = Duration::from_secs(5);
-/// Short enough to be renewed many times during the test.
-const TTL: Duration = Duration::from_millis(900);
 
 type Wait = Pin<Box<dyn Future<Output = Result<Guard, Error>>>>;
 
@@ -40,7 +38,7 @@ async fn begun(wait: &mut Wait) {
 }
 
 fn wait_for(client: &Client, name: &str) -> Wait {
-    let mutex = client.mutex(name).ttl(TTL);
+    let mutex = client.mutex(name).ttl(SHORT_TTL);
     Box::pin(async move { mutex.lock().await })
 }
 
@@ -92,15 +90,15 @@ fn child(parent: Parent, calls: impl Fn() -> u64) -> i32 {
 
 fn forked(runtime: &Runtime, own: &Client, other: &Client, calls: impl Fn() -> u64) {
     let (blocker, parent) = runtime.block_on(async {
-        let blocker = other.mutex("waited").ttl(TTL).lock().await.unwrap();
-        let guard = own.mutex("held").ttl(TTL).lock().await.unwrap();
+        let blocker = other.mutex("waited").ttl(SHORT_TTL).lock().await.unwrap();
+        let guard = own.mutex("held").ttl(SHORT_TTL).lock().await.unwrap();
         let mut behind_guard = wait_for(own, "held");
         begun(&mut behind_guard).await;
         let mut first = wait_for(own, "waited");
         begun(&mut first).await;
         let mut behind_first = wait_for(own, "waited");
         begun(&mut behind_first).await;
-        let queued = own.mutex("waited").ttl(TTL).enqueue().await.unwrap();
+        let queued = own.mutex("waited").ttl(SHORT_TTL).enqueue().await.unwrap();
         (blocker, Parent { client: own.clone(), guard, behind_guard, first, behind_first, queued })
     });
 
@@ -165,6 +163,6 @@ fn scenario() {
     forked(&runtime, &own, &Client::with_store(Arc::new(memory)), calls);
 
     let server = RedisServer::start();
-    let client = || Client::builder(server.url()).build().unwrap();
+    let client = || tolerant_builder(server.url()).build().unwrap();
     forked(&runtime, &client(), &client(), || 0);
 }
