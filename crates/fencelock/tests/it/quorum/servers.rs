@@ -1,17 +1,29 @@
 //! Tests a quorum of five independent Redis servers.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use fencelock::{
     Attempt, Client, ErrorKind, Guard, Released,
     admin::{IfUsed, Initialised, Inspection},
     config::ClientBuilder,
 };
+use fencelock_core::{AcquireRequest, Acquired, InspectRequest};
+use fencelock_quorum::QuorumStore;
+use fencelock_redis::RedisStore;
+use fencelock_store::{Store, rt};
 use fencelock_testkit::{Proxy, RedisServer};
 
 use crate::support::{
-    TIMEOUT, millis, quorum_builder, quorum_builder_at, take, until_async, until_connected, within,
+    TIMEOUT, millis, name, quorum_builder, quorum_builder_at, secs, take, tolerant_builder,
+    until_async, until_connected, within,
 };
+
+/// The TTL of a lease that must be renewed. It also limits a new client's first ballot, which
+/// takes several round trips to each server.
+const TTL: Duration = secs(9);
 
 struct Fixture {
     servers: Vec<RedisServer>,
@@ -48,7 +60,7 @@ fn connect(servers: &[RedisServer]) -> Client {
 
 /// Prepares a client of one server, whose requests do not time out on a loaded machine.
 fn patient(server: &RedisServer) -> ClientBuilder {
-    Client::builder(server.url()).request_timeout(TIMEOUT).connect_timeout(TIMEOUT)
+    tolerant_builder(server.url())
 }
 
 /// Returns a client with the default timeouts, once it has connected.
@@ -58,25 +70,48 @@ async fn with_default_timeouts(urls: &[String]) -> Client {
     client
 }
 
+/// Returns a quorum store, once each of its nodes has connected.
+async fn connected_store(urls: &[String], node_timeout: Duration) -> QuorumStore {
+    let mut nodes: Vec<Arc<dyn Store>> = Vec::new();
+    for url in urls {
+        let url = url.parse().expect("a valid URL");
+        let node = RedisStore::builder(url).build().expect("valid settings");
+        let by = node.clock().now().saturating_add(TIMEOUT);
+        let request = InspectRequest::new(name("job"));
+        let _free = node.inspect(&request, by).await.expect("the server replies");
+        nodes.push(Arc::new(node));
+    }
+
+    QuorumStore::builder(nodes).node_timeout(node_timeout).build().expect("valid settings")
+}
+
 #[tokio::test]
 async fn lock_survives_two_of_five_servers_dying() {
     let fixture = Fixture::start().await;
     let (client, other) = (&fixture.client, connect(&fixture.servers));
+
     fixture.kill([0]);
-    let guard = within(take(client.mutex("job").ttl(millis(900)))).await;
+    let guard = within(take(client.mutex("job").ttl(TTL))).await;
     let fence = guard.fencing_token().expect("the nodes have fencing tokens");
     fixture.kill([3]);
+
     // Outlast the TTL, so that the keeper must renew on the three remaining servers.
-    let end = Instant::now() + millis(2_000);
+    let end = Instant::now() + TTL;
     while Instant::now() < end {
         let seen = guard.deadline();
         within(guard.deadline_changed(seen)).await;
         assert!(guard.is_valid(), "{guard:?}");
     }
+
     let busy = within(other.mutex("job").try_lock()).await.expect("a majority replies");
     assert!(matches!(busy, Attempt::Busy(_)), "{busy:?}");
+
+    // An idle connection is checked before its next use, which must not take the release's two
+    // seconds. The renewals have their own connections.
+    assert!(within(client.is_locked("job")).await.expect("a majority replies"));
     assert_eq!(within(guard.release()).await, Released::Held);
-    let next = within(take(other.mutex("job").ttl(millis(900)))).await;
+
+    let next = within(take(other.mutex("job").ttl(TTL))).await;
     assert!(next.fencing_token() > Some(fence));
     assert_eq!(within(next.release()).await, Released::Held);
 }
@@ -86,7 +121,7 @@ async fn lost_majority_is_reported_promptly_and_names_each_server() {
     let fixture = Fixture::start().await;
     let urls: Vec<_> = fixture.servers.iter().map(RedisServer::url).collect();
     let client = with_default_timeouts(&urls).await;
-    let guard = within(take(fixture.client.mutex("job").ttl(millis(3_000)))).await;
+    let guard = within(take(fixture.client.mutex("job").ttl(TTL))).await;
     fixture.kill([0, 2]);
     // A server that accepts requests but never replies is the worst case.
     fixture.servers[4].freeze();
@@ -160,21 +195,31 @@ async fn silent_server_does_not_delay_a_majority() {
 
 /// One server's reply is lost and another holder has two servers, so the lock is busy. The unseen
 /// grant must be released within a second. See Redisson #1606.
+///
+/// This uses the store, because `try_lock` repeats a split vote. A second timeout closes the
+/// connection, and no new one can deliver a release while the proxy drops replies.
 #[tokio::test]
 async fn failed_ballot_releases_a_grant_whose_reply_was_lost() {
     let servers = servers(5).await;
     let proxy = Proxy::start(&servers[2]);
     let mut urls: Vec<_> = servers.iter().map(RedisServer::url).collect();
     urls[2] = proxy.url();
-    let client = with_default_timeouts(&urls).await;
+    // The ballot waits this long for the lost reply.
+    let quorum = connected_store(&urls, secs(5)).await;
+
     let mut held = Vec::new();
     for server in &servers[..2] {
         let one = patient(server).build().expect("a valid URL");
         held.push(within(take(one.mutex("job").ttl(Duration::from_secs(30)))).await);
     }
+
     proxy.drop_replies();
-    let attempt = within(client.mutex("job").try_lock()).await.expect("four servers reply");
-    assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
+    let ttl = secs(60).try_into().expect("a valid TTL");
+    let request = AcquireRequest::new(name("job"), rt::fresh_token(), ttl);
+    let by = quorum.clock().now().saturating_add(TIMEOUT);
+    let attempt = quorum.acquire(&request, by).await.expect("four servers reply").answer;
+    assert!(matches!(attempt, Acquired::Busy(_)), "{attempt:?}");
+
     let behind = patient(&servers[2]).build().expect("a valid URL");
     let end = Instant::now() + millis(1_000);
     while !matches!(behind.inspect("job").await, Ok(Inspection::Free { .. })) {
@@ -191,7 +236,7 @@ async fn restarted_server_is_healed_but_quarantined() {
     let fixture = Fixture::start().await;
     let client = &fixture.client;
     within(client.connect_now()).await.expect("all nodes reply");
-    let guard = within(take(client.mutex("job").ttl(millis(1_500)))).await;
+    let guard = within(take(client.mutex("job").ttl(TTL))).await;
     fixture.servers[0].kill();
     fixture.servers[0].restart();
     let one = patient(&fixture.servers[0]).build().expect("a valid URL");
