@@ -235,11 +235,8 @@ fn documented_chain_runs_only_on_the_host_that_gets_the_lock() {
 
 #[test]
 fn documented_crontab_entries_run_the_job_once() {
-    let pages = [
-        include_str!("../../../../README.md"),
-        include_str!("../../../../docs/guide/shell.md"),
-        include_str!("../../../../docs/guide/cron.md"),
-    ];
+    let pages =
+        [include_str!("../../../../README.md"), include_str!("../../../../docs/guide/cron.md")];
 
     for page in pages {
         let server = RedisServer::start();

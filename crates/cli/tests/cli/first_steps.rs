@@ -51,7 +51,7 @@ fn getting_started_commands_run() {
 #[test]
 fn shell_guide_first_commands_run() {
     let guide = include_str!("../../../../docs/guide/shell.md");
-    run_examples(guide.split_once("## Cron on several hosts").unwrap().0);
+    run_examples(guide.split_once("## A fenced job").unwrap().0);
 }
 
 #[test]
