@@ -125,9 +125,10 @@ async fn lost_majority_is_reported_promptly_and_names_each_server() {
     fixture.kill([0, 2]);
     // A server that accepts requests but never replies is the worst case.
     fixture.servers[4].freeze();
+    // This TTL outlasts the test, so that an expiry cannot pass for a release.
+    let other = client.mutex("other").ttl(secs(60));
     let started = Instant::now();
-    let error =
-        within(client.mutex("other").try_lock()).await.expect_err("only two servers are left");
+    let error = within(other.try_lock()).await.expect_err("only two servers are left");
     assert!(started.elapsed() < millis(3_000), "a request times out after one second");
     assert_eq!(error.kind(), ErrorKind::NoQuorum, "{error}");
     let text = error.to_string();
