@@ -20,7 +20,7 @@ impl Client {
     /// Creates a mutex that acquires all of `names` or none, with a single fencing token.
     ///
     /// Names are sorted and deduplicated, so callers that list them in different orders cannot
-    /// deadlock.
+    /// deadlock. A mutex takes at most 64 names, and acquiring one with more fails with `Config`.
     ///
     /// The set is granted only when all of its names are free, so it can wait for ever behind names
     /// that are always busy. [`Client::all_of`] cannot starve in a wait queue, but holds each name

@@ -1,5 +1,6 @@
 -- Notes the fencing token and reads a fenced hash, in one step: what is read can't be changed any
--- more by a holder before. The first thing a new holder does. Comes behind check.lua.
+-- more by a holder before. Only behind raise_once.lua is it safe as a holder's first operation.
+-- Comes behind check.lua.
 --
 -- Reply {highest, field, value, field, value ...}   fields only when it was accepted
 
