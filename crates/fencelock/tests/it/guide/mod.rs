@@ -1,10 +1,11 @@
-//! Runs the examples of the Rust guide. `testing/hosts/run demo` runs its fenced job.
+//! Runs the examples of the Rust guide. `testing/hosts/run demo` runs its fenced job and its shutdown.
 
 mod busy;
 mod cancellation;
 mod database;
 mod leader;
 mod payment;
+mod periodic;
 
 const GUIDE: &str = include_str!("../../../../../docs/guide/rust.md");
 

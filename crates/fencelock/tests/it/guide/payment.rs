@@ -13,7 +13,7 @@ use fencelock::Client;
 use tokio::net::TcpListener;
 use tokio_util::task::TaskTracker;
 
-use super::database::Database;
+use super::database::Database; // Stands for your own code.
 
 #[derive(Clone)]
 struct App {
