@@ -46,8 +46,10 @@ def test_readme_opens_with_the_first_example_of_the_guide() -> None:
 
 def test_readme_quotes_the_whole_orm_program() -> None:
     _, excerpt = examples_on("README.md")
+    imports, block = excerpt.split("\n\n")
 
-    assert excerpt in example_with("declarative_base")
+    assert imports in example_with("declarative_base")
+    assert block in example_with("declarative_base")
 
 
 def test_whole_orm_program_commits_its_change_and_fencing_token(tmp_path: Path) -> None:

@@ -180,4 +180,5 @@ def test_only_a_check_stops_the_guides_loop_if_redis_py_swallows_the_cancellatio
         with store.patch(example["locks"]), pytest.raises(fencelock.Lost):
             asyncio.run(example["main"]())
 
-        assert server.client.llen("batches") == writes
+        with redis.Redis.from_url(f"{server.url}1", socket_timeout=LIMIT) as data:
+            assert data.llen("batches") == writes
