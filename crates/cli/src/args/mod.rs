@@ -160,8 +160,8 @@ pub(crate) struct Run {
     /// Keep the lock for at least this long
     ///
     /// If the command finishes earlier, fencelock exits and leaves the lock to expire. With --cron,
-    /// use a value above the hosts' clock skew and below the job's interval. If fencelock is
-    /// killed, only the TTL applies.
+    /// use a value above the hosts' clock skew and below the job's interval. With an interval
+    /// timer, use nine tenths of the period. If fencelock is killed, only the TTL applies.
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) min_hold: Option<String>,
     /// Stop the command by this time (exit code 79)

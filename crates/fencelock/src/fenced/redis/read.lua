@@ -1,5 +1,5 @@
 -- Notes the fencing token and reads a fenced hash, in one step: what is read can't be changed any
--- more by a holder before. Only behind raise_once.lua is it safe as a holder's first operation.
+-- more by a holder before. READ is a later operation: a holder must begin with RAISE_ONCE.
 -- Comes behind check.lua.
 --
 -- Reply {highest, field, value, field, value ...}   fields only when it was accepted

@@ -1,5 +1,7 @@
 //! The guide's payment server, which `cancellation.rs` exposes to hang-ups, retries and a shutdown.
 
+use super::database::Database;
+
 use std::{io, sync::Arc, time::Duration};
 
 use axum::{
@@ -12,8 +14,6 @@ use axum::{
 use fencelock::Client;
 use tokio::net::TcpListener;
 use tokio_util::task::TaskTracker;
-
-use super::database::Database; // Stands for your own code.
 
 #[derive(Clone)]
 struct App {
