@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from uuid import uuid4
 
 import psycopg
 import pytest
@@ -16,7 +17,7 @@ pytestmark = [pytest.mark.needs_extended, pytest.mark.needs_postgres]
 # Without a primary key, only the handler can keep a payment from being stored twice.
 TABLES = """
 CREATE TABLE wallets AS SELECT 1 AS id, 0 AS balance, 0::bigint AS fence;
-CREATE TABLE payments (wallet integer, request_id text);
+CREATE TABLE payments (wallet integer, request_id uuid);
 """
 
 
@@ -33,7 +34,7 @@ def shop(postgres_url: str) -> Iterator[psycopg.Connection]:
 def source(postgres_url: str) -> str:
     source = example_with("record_payment")
     source = replace_once(source, "postgresql://localhost/shop", postgres_url)
-    return replace_once(source, "wait=5, max_hold=30", f"wait={LIMIT}, max_hold={LONG_TTL}")
+    return replace_once(source, "ttl=10, wait=5, max_hold=30", f"ttl={LONG_TTL}, wait={LIMIT}")
 
 
 def balance(shop: psycopg.Connection) -> int:
@@ -51,7 +52,7 @@ def test_repeated_requests_pay_once_only_if_the_handler_looks_for_their_id(
     expected: int,
 ) -> None:
     save(replace_once(source, "return  #", f"{if_stored}  #"), server, tmp_path)
-    paths = [f"/wallets/1/payments/{request_id}?amount=1" for request_id in "abcde" * 4]
+    paths = [f"/wallets/1/payments/{uuid4()}?amount=1" for _ in range(5)] * 4
 
     with serving(tmp_path) as post, ThreadPoolExecutor(len(paths)) as callers:
         statuses = set(callers.map(post, paths))
@@ -67,7 +68,7 @@ def test_outdated_holder_is_refused(
     shop.execute("UPDATE wallets SET fence = %s", [2**53])
 
     with serving(tmp_path) as post:
-        status = post("/wallets/1/payments/a?amount=1")
+        status = post(f"/wallets/1/payments/{uuid4()}?amount=1")
 
     assert status == 409
     assert balance(shop) == 0

@@ -11,8 +11,10 @@ where
     F: Future<Output = ()>,
 {
     // Each replica's timer starts with its process, so the lock must stay held for most of the period.
-    let mutex = locks.mutex("clean-up").min_hold(PERIOD * 9 / 10).max_hold(PERIOD * 10);
+    let mutex = locks.mutex("clean-up").min_hold(PERIOD * 9 / 10);
+
     let mut timer = tokio::time::interval(PERIOD);
+    timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut shutdown = pin!(shutdown);
 
     loop {
