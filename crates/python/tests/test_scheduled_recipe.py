@@ -10,7 +10,7 @@ from examples import example_with, replace_once, save
 from servers import Redis
 from support import LIMIT, run
 
-PERIOD = 3600
+PERIOD = 1800
 
 
 @pytest.mark.parametrize("stop_signal", ["SIGTERM", "SIGINT"])

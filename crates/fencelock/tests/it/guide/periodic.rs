@@ -5,13 +5,15 @@ use std::{pin::pin, time::Duration};
 use fencelock::{Client, Held};
 
 const PERIOD: Duration = Duration::from_secs(60);
+/// Cancels a hung job. Keep it above `PERIOD` and your slowest run.
+const MAX_HOLD: Duration = Duration::from_secs(3600);
 
 async fn clean_up<F>(locks: Client, job: impl Fn(Held) -> F, shutdown: impl Future)
 where
     F: Future<Output = ()>,
 {
     // Each replica's timer starts with its process, so the lock must stay held for most of the period.
-    let mutex = locks.mutex("clean-up").min_hold(PERIOD * 9 / 10);
+    let mutex = locks.mutex("clean-up").min_hold(PERIOD * 9 / 10).max_hold(MAX_HOLD);
 
     let mut timer = tokio::time::interval(PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
