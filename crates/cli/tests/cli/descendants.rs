@@ -6,7 +6,7 @@ use std::process::Command;
 use fencelock_testkit::process::{Signal, send, stop_between_transactions};
 use fencelock_testkit::{Process, eventually, process_exists};
 
-use crate::support::{Fixture, LIMIT, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, finish, wait_for_reaper, wait_for_stderr};
 
 /// Survives TERM, and runs until its pid file is removed.
 const WORKER: &str = "trap 'echo TERM >> signals' TERM; echo $$ > $1
@@ -80,7 +80,10 @@ fn on_linux_killing_the_command_or_the_reaper_ends_a_daemon() {
     for (victim, code) in [("$$", 137), ("$PPID", 70)] {
         let (fixture, mut run, worker) =
             start(&["run"], &format!("echo {victim} > victim; {DAEMON}"));
+        wait_for_reaper(&run);
+
         send(pid(&fixture, "victim"), Signal::KILL);
+
         assert_gone_for_next_holder(&fixture, "job", worker);
         assert_eq!(finish(&mut run).code, code);
     }

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{Signal, group_members, send};
 use fencelock_testkit::{Persistence, Process, RedisServer, eventually, process_exists};
 
-use crate::support::{Fixture, LIMIT, SHORT_TTL, finish, last_seen_alive, wait_for_stderr};
+use crate::support::{
+    Fixture, LIMIT, SHORT_TTL, finish, last_seen_alive, wait_for_reaper, wait_for_stderr,
+};
 
 /// A command that logs TERM and exits.
 const EXITS_ON_TERM: &str = "trap 'echo term >> log; exit 3' TERM; echo $$ > pid; echo inside; \
@@ -172,6 +174,8 @@ fn killed_watchdog_exits_70() {
     let fixture = Fixture::new();
     let mut run = start(&fixture, &[], IGNORES_TERM);
     let command = pid(&fixture);
+    wait_for_reaper(&run);
+
     let children =
         std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", run.pid())).unwrap();
     for child in children.split_whitespace().filter_map(|word| word.parse().ok()) {
@@ -180,6 +184,7 @@ fn killed_watchdog_exits_70() {
         }
     }
     let ended = finish(&mut run);
+
     assert_eq!(ended.code, 70, "{ended:?}");
     assert!(ended.stderr.contains("minder"), "{ended:?}");
     assert!(!process_exists(command));

@@ -291,6 +291,24 @@ pub(crate) fn wait_for_stderr(process: &mut Process, text: &str) {
     });
 }
 
+/// Waits until the wrapper's reaper, if it has one, has reported the command's pid.
+///
+/// The command can run before that, and killing the reaper then is a documented limit.
+pub(crate) fn wait_for_reaper(wrapper: &Process) {
+    let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", wrapper.pid()));
+
+    for child in children.unwrap().split_whitespace() {
+        let command_line = fs::read(format!("/proc/{child}/cmdline")).unwrap();
+        if !command_line.starts_with(b"lock-reaper") {
+            continue;
+        }
+
+        // It closes its standard streams after the report.
+        let stdout = PathBuf::from(format!("/proc/{child}/fd/1"));
+        eventually(LIMIT, "the reaper has reported", || !stdout.is_symlink());
+    }
+}
+
 /// Lists the files in `folder` recursively.
 pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
