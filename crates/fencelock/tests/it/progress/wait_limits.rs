@@ -9,13 +9,15 @@ use fencelock::{
 };
 use fencelock_testkit::{Postgres, Proxy, RedisCluster, RedisServer, Replicated};
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, advance, sleep};
 
 use super::distant::{connected, measure, quorum, route};
 use crate::support::{LONG_TIMEOUT, TestStore, millis, secs, take};
 
 /// Includes the rounding of Tokio's timers.
 const OVERRUN: Duration = Duration::from_millis(102);
+
+const DEFAULT_REQUEST_TIMEOUT: Duration = secs(1);
 
 /// Returns how long after `limit` the call failed.
 async fn overrun<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>) -> Duration {
@@ -25,7 +27,7 @@ async fn overrun<T>(limit: Duration, call: impl Future<Output = Result<T, Error>
 }
 
 /// Waits with each primitive, twice at once, and returns the longest overrun.
-async fn longest_overrun(client: &Client, limit: Duration) -> Duration {
+async fn longest_overrun(client: &Client, limit: Duration, registry_keys: [&str; 2]) -> Duration {
     let mutex = |name: &str| client.mutex(name).wait(limit);
     let registry = client.registry("registry");
     let call = async |index: usize| match index / 2 {
@@ -44,7 +46,7 @@ async fn longest_overrun(client: &Client, limit: Duration) -> Duration {
         10 => client.election("leader").wait(limit).campaign("me").await.map(drop),
         11 => client.latch("latch", 1).wait_limit(limit).wait().await,
         12 => client.barrier("barrier", 3).wait_limit(limit).wait().await.map(drop),
-        _ => registry.obtain("job").lock_within(limit).await.map(drop),
+        _ => registry.obtain(registry_keys[index % 2]).lock_within(limit).await.map(drop),
     };
     join_all((0..28).map(|index| overrun(limit, call(index)))).await.into_iter().max().unwrap()
 }
@@ -60,9 +62,62 @@ async fn every_primitive_gives_up_on_a_frozen_store_even_after_a_stall() {
             let stalled = ["x", "y", "z"].map(|name| client.mutex(name));
             let _held = join_all(stalled.iter().map(|mutex| mutex.lock())).await;
             delay(secs(3_600));
-            let overrun = longest_overrun(&client, limit).await;
+            let overrun = longest_overrun(&client, limit, ["job", "job"]).await;
             assert!(overrun <= OVERRUN, "{overrun:?} after {limit:?} on {} nodes", nodes.len());
         }
+    }
+}
+
+/// Returns a client of one frozen store and a client of a frozen quorum.
+async fn frozen_clients() -> [Client; 2] {
+    let (store, single, _) = connected().await;
+    let (nodes, voting, _) = quorum();
+    measure(&single).await;
+    measure(&voting).await;
+
+    for node in nodes.iter().chain([&store]) {
+        route(node).delay = secs(3_600);
+    }
+    [single, voting]
+}
+
+/// Returns how long after `block` a caller failed that was second in a registry's queue.
+async fn overrun_of_queued_caller(client: &Client, block: impl Future<Output = ()>) -> Duration {
+    let lock = client.registry("registry").obtain("job");
+    let call = async || {
+        assert!(lock.lock_within(millis(20)).await.is_err());
+        Instant::now()
+    };
+    let block = async {
+        block.await;
+        Instant::now()
+    };
+
+    let (_first, failed, resumed) = tokio::join!(biased; call(), call(), block);
+    failed - resumed
+}
+
+#[tokio::test(start_paused = true)]
+async fn caller_that_was_blocked_in_a_registrys_queue_gives_up_promptly() {
+    for client in frozen_clients().await {
+        let overrun = overrun_of_queued_caller(&client, advance(millis(500))).await;
+
+        assert!(overrun <= OVERRUN, "{overrun:?} on {client:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn caller_that_is_blocked_after_spending_its_wait_gets_the_time_of_a_try() {
+    for client in frozen_clients().await {
+        let block = async {
+            sleep(millis(40)).await;
+            advance(millis(500)).await;
+        };
+
+        let overrun = overrun_of_queued_caller(&client, block).await;
+
+        assert!(overrun > OVERRUN, "{overrun:?} on {client:?}");
+        assert!(overrun <= 2 * DEFAULT_REQUEST_TIMEOUT, "{overrun:?} on {client:?}");
     }
 }
 
@@ -131,7 +186,10 @@ async fn short_wait_allows_for_the_configured_acknowledgement() {
 
 /// The client's request timeout is so long that a busy machine cannot be mistaken for it.
 async fn gives_up(client: &Client) {
-    let overrun = longest_overrun(client, millis(20)).await;
+    // With one key, the second caller would spend its wait behind the first. A stall of this
+    // machine would then give it a whole request timeout, so the tests above pause time for that case.
+    let overrun = longest_overrun(client, millis(20), ["first", "second"]).await;
+
     assert!(overrun < LONG_TIMEOUT / 4, "{overrun:?} on {client:?}");
 }
 
@@ -149,8 +207,7 @@ async fn blocked_caller_does_not_wait_for_a_long_request_timeout() {
         measure(&client).await;
         store.redis_servers().iter().for_each(RedisServer::freeze);
 
-        // This blocks as soon as every call has begun. A spawned task could run later, when the
-        // registry's second caller has spent its wait and may take a whole request timeout.
+        // This blocks as soon as every call has begun.
         let block = async { std::thread::sleep(millis(500)) };
         tokio::join!(biased; gives_up(&client), block);
     }
