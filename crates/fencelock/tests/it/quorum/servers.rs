@@ -17,8 +17,8 @@ use fencelock_store::{Store, rt};
 use fencelock_testkit::{Proxy, RedisServer};
 
 use crate::support::{
-    TIMEOUT, millis, name, quorum_builder, quorum_builder_at, secs, take, tolerant_builder,
-    until_async, until_connected, within,
+    TIMEOUT, connect_and_load_scripts, millis, name, quorum_builder, quorum_builder_at, secs, take,
+    tolerant_builder, until_async, until_connected, within,
 };
 
 /// The TTL of a lease that must be renewed. It also limits a new client's first ballot, which
@@ -227,6 +227,39 @@ async fn failed_ballot_releases_a_grant_whose_reply_was_lost() {
         assert!(Instant::now() < end, "the lock was not freed within a second");
         tokio::time::sleep(millis(5)).await;
     }
+    assert!(held.iter().all(Guard::is_valid), "the other holder's leases are intact");
+}
+
+/// `try_lock` repeats a split vote, so the server behind the broken link can have an unseen grant
+/// of any ballot.
+#[tokio::test]
+#[ignore = "slow"]
+async fn busy_try_leaves_no_grant_once_a_link_has_healed_needs_extended() {
+    let servers = servers(5).await;
+    let proxy = Proxy::start(&servers[2]);
+    let mut urls: Vec<_> = servers.iter().map(RedisServer::url).collect();
+    urls[2] = proxy.url();
+    let builder = quorum_builder_at(urls).node_timeout(secs(4)).request_timeout(secs(8));
+    let client = builder.build().expect("valid settings");
+    connect_and_load_scripts(&client).await;
+
+    let mut held = Vec::new();
+    for server in &servers[..2] {
+        let one = patient(server).build().expect("a valid URL");
+        held.push(within(take(one.mutex("job").ttl(secs(30)))).await);
+    }
+
+    // This TTL outlasts the test, so that an expiry cannot pass for a release.
+    let mutex = client.mutex("job").ttl(secs(60));
+    proxy.drop_replies();
+    let attempt = mutex.try_lock().await.expect("four servers reply");
+    assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
+
+    proxy.heal();
+
+    let behind = patient(&servers[2]).build().expect("a valid URL");
+    let is_free = async || matches!(behind.inspect("job").await, Ok(Inspection::Free { .. }));
+    until_async("the unseen grant is released", is_free).await;
     assert!(held.iter().all(Guard::is_valid), "the other holder's leases are intact");
 }
 
