@@ -43,6 +43,8 @@ pub(crate) struct Store {
 pub(crate) struct Node {
     url: String,
     password: Option<CredentialsProvider>,
+    /// The URL as it was given, if `url` has lost a user that a command still inherits.
+    url_with_user: Option<String>,
 }
 
 impl Store {
@@ -67,7 +69,7 @@ impl Store {
                 (vec![url], None)
             }
         };
-        let nodes = urls.into_iter().map(|url| Node { url, password: None }).collect();
+        let nodes = urls.into_iter().map(Node::new).collect();
         let mut store = Self {
             nodes,
             origin,
@@ -132,6 +134,13 @@ impl Store {
             if !node.url.contains("://default@") {
                 self.lacks_password = true;
             }
+
+            // A nested command can have its own password for the user of `app:@host`.
+            let has_empty_password = has_store_password(&node.url);
+            if has_empty_password {
+                node.url_with_user = Some(node.url.clone());
+            }
+
             node.url = url;
         }
     }
@@ -351,6 +360,10 @@ impl Store {
 }
 
 impl Node {
+    fn new(url: String) -> Self {
+        Self { url, password: None, url_with_user: None }
+    }
+
     /// Returns the URL without its password. Only safe to print if the URL is valid.
     fn shown(&self) -> String {
         self.masked_url().unwrap_or_else(|| self.without_passwords(&self.url))
@@ -384,7 +397,16 @@ impl Node {
         self.is_remote() && !self.is_postgres()
     }
 
+    /// Returns the URL for a command's environment. Its user may be a secret, so do not print it.
     fn exported_url(&self) -> String {
+        match &self.url_with_user {
+            Some(url) => self.without_passwords(url),
+            None => self.absolute_url(),
+        }
+    }
+
+    /// Returns a URL without passwords that selects this node from any directory.
+    fn absolute_url(&self) -> String {
         let url = self.without_passwords(&self.url);
         // A relative path would select another store if the command changes directory.
         if let Some(path) = sqlite_path(&url)

@@ -300,7 +300,8 @@ fn unused_credentials_do_not_stop_a_nested_command() {
         ("redis://:@HOST", 0),
         ("redis://default:@HOST", 0),
         ("redis://HOST?user=app;password=unused&db=1", 0),
-        ("redis://app:@HOST", 1),
+        // Each of the two commands warns.
+        ("redis://app:@HOST", 2),
     ] {
         let fixture = Fixture::at(&url.replace("HOST", &open.addr()));
 
@@ -309,6 +310,34 @@ fn unused_credentials_do_not_stop_a_nested_command() {
         assert_eq!(ended.code, 0, "{url}: {ended:?}");
         assert_eq!(ended.stderr.matches("warning: ignoring").count(), warnings, "{url}: {ended:?}");
     }
+}
+
+#[test]
+fn nested_command_logs_in_as_a_user_whose_password_was_empty() {
+    let server = RedisServer::start();
+    server.cli(&["ACL", "SETUSER", "app", "on", "~*", "&*", "+@all", ">right"]);
+    let fixture = Fixture::at(&format!("redis://app:@{}", server.addr()));
+    let command = "run job -- fencelock show job --store-password-file=password";
+
+    // The default user would accept either password.
+    for (password, code) in [("right", 0), ("wrong", 77)] {
+        fixture.write("password", password);
+
+        let ended = fixture.run(command.split(' '));
+
+        assert_eq!(ended.code, code, "{password}: {ended:?}");
+    }
+}
+
+#[test]
+fn nested_command_does_not_print_a_password_before_its_colon() {
+    let open = RedisServer::start();
+    let fixture = Fixture::at(&format!("redis://madeUpSecret:@{}", open.addr()));
+
+    let ended = fixture.run("run job -v -- fencelock run job -v --no-wait -- true".split(' '));
+
+    assert_eq!(ended.code, 75, "{ended:?}");
+    assert!(!format!("{ended:?}").contains("madeUpSecret"), "{ended:?}");
 }
 
 #[test]

@@ -40,7 +40,7 @@ impl Store {
             return " --distributed".to_owned();
         }
 
-        let printable = |node: &Node| node.masked_url().unwrap_or_else(|| node.exported_url());
+        let printable = |node: &Node| node.masked_url().unwrap_or_else(|| node.absolute_url());
         let urls = self.nodes.iter().map(printable);
         urls.map(|url| flag("--store", &url)).collect()
     }
