@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import django
 import django.conf
@@ -67,9 +68,9 @@ class LockAwareSession(RoutingSession):
 class Shop:
     """One framework's recipes, and an account. A statement fails if it has to wait for a lock."""
 
-    def __init__(self, framework: str, model: type, db: Database, path: Path) -> None:
+    def __init__(self, framework: str, models: Scope, db: Database, path: Path) -> None:
         self.framework = framework
-        self.model = model
+        self.models = models
         self.db = db
         self.path = path
         self.replica: psycopg.Connection | None = None
@@ -102,16 +103,16 @@ class Shop:
     def charge(self, store: Redis, **names: object) -> None:
         """Calls the view, without the web server that `test_transactions` has."""
         if self.framework == "django":
-            assert self._run(store, lambda scope: scope["charge"](None, 1), **names)
+            assert self._run(store, lambda scope: scope["charge"](None, 1, uuid4()), **names)
         else:
-            assert self._run(store, lambda scope: asyncio.run(scope["charge"](1)), **names)
+            assert self._run(store, lambda scope: asyncio.run(scope["charge"](1, uuid4())), **names)
 
     def _run(self, store: Redis, call: Callable[[Scope], object], **names: object) -> bool:
-        source = re.sub(r"from \S+ import Account\n", "", self.source)
+        source = re.sub(r"from \S+ import Account, Charge\n", "", self.source)
         source = replace_once(source, "redis://localhost/", store.url)
         # With this TTL, no renewal tells a holder that the store has forgotten its lock.
         source = source.replace("ttl=10, wait=5, max_hold=30", f"wait={LIMIT}, ttl={LONG_TTL}")
-        scope: Scope = {"Account": self.model, **names}
+        scope: Scope = {**self.models, **names}
         exec(source, scope)
 
         def run() -> bool:
@@ -165,15 +166,15 @@ class Shop:
 
 
 @pytest.fixture(scope="session")
-def models() -> dict[str, type]:
+def models() -> dict[str, Scope]:
     if not django.conf.settings.configured:
         django.conf.settings.configure(LOGGING_CONFIG=None, TIME_ZONE=None)
     django.setup()
 
-    def define(source: str) -> type:
+    def define(source: str) -> Scope:
         scope: Scope = {"__name__": __name__}
         exec(source, scope)
-        return scope["Account"]
+        return {"Account": scope["Account"], "Charge": scope["Charge"]}
 
     return {"django": define(DJANGO_MODELS), "sqlalchemy": define(SQLALCHEMY_MODELS)}
 
@@ -188,13 +189,15 @@ def db(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Database]:
     with closing(db):
         db.execute("CREATE TABLE shop_account (id int PRIMARY KEY, balance int, fence bigint)")
         db.execute("INSERT INTO shop_account VALUES (1, 100, 0)")
+        db.execute("CREATE TABLE shop_charge (id uuid PRIMARY KEY)")
         yield db
+        db.execute("DROP TABLE shop_charge")
         db.execute("DROP TABLE shop_account")
 
 
 @pytest.fixture(params=["django", SQLALCHEMY])
 def shop(
-    request: pytest.FixtureRequest, models: dict[str, type], db: Database, tmp_path: Path
+    request: pytest.FixtureRequest, models: dict[str, Scope], db: Database, tmp_path: Path
 ) -> Shop:
     return Shop(request.param, models[request.param], db, tmp_path / "shop.db")
 

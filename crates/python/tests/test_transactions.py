@@ -6,6 +6,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
+from uuid import UUID, uuid4
 
 import psycopg
 import pytest
@@ -37,6 +38,7 @@ FASTAPI_THREADS = 40
 ACCOUNTS = """
 CREATE TABLE shop_account (id integer PRIMARY KEY, balance integer, fence bigint NOT NULL);
 INSERT INTO shop_account VALUES (1, 100, 0);
+CREATE TABLE shop_charge (id uuid PRIMARY KEY);
 CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
     AS 'BEGIN PERFORM pg_sleep(0.02); RETURN NULL; END';
 CREATE CONSTRAINT TRIGGER slow_commit AFTER UPDATE ON shop_account
@@ -60,7 +62,7 @@ settings.configure(
 django.setup()
 {views}
 app = get_wsgi_application()
-urlpatterns = [path("accounts/<int:pk>/charge", charge)]
+urlpatterns = [path("accounts/<int:pk>/charges/<uuid:request_id>", charge)]
 """
 
 LOGIN = """
@@ -90,7 +92,7 @@ def shop(postgres_url: str) -> Iterator[psycopg.Connection]:
     with psycopg.connect(postgres_url, autocommit=True) as db:
         db.execute(ACCOUNTS)
         yield db
-        db.execute("DROP TABLE shop_account; DROP FUNCTION pause")
+        db.execute("DROP TABLE shop_account, shop_charge; DROP FUNCTION pause")
 
 
 @pytest.fixture
@@ -123,8 +125,10 @@ class App:
     def __init__(self, folder: Path, post: Callable[[str], int], pool: ThreadPoolExecutor) -> None:
         self.folder = folder
         self.post = post
-        self.charge = partial(post, "/accounts/1/charge")
         self.start_charge = partial(pool.submit, self.charge)
+
+    def charge(self, request_id: UUID | None = None) -> int:
+        return self.post(f"/accounts/1/charges/{request_id or uuid4()}")
 
     def start_stalled_charge(self) -> Future[int]:
         (self.folder / "stall").touch()
@@ -201,6 +205,18 @@ def test_concurrent_requests_lose_no_update(
 
     assert {status.result() for status in statuses} == {200}
     assert balance(shop) == 60
+
+
+def test_repeated_request_charges_once(
+    project: Project, shop: psycopg.Connection, store: Redis
+) -> None:
+    app = project.serve(project.source(is_fenced=True), store)
+    request_id = uuid4()
+
+    statuses = [app.start_charge(request_id) for _ in range(8)]
+
+    assert {status.result() for status in statuses} == {200}
+    assert balance(shop) == 99
 
 
 @pytest.mark.parametrize("project", ["fastapi", "fastapi-async"], indirect=True)
