@@ -8,7 +8,6 @@ use std::{
 use fencelock::{
     Attempt, Client, ErrorKind, Guard, Released,
     admin::{IfUsed, Initialised, Inspection},
-    config::ClientBuilder,
 };
 use fencelock_core::{AcquireRequest, Acquired, InspectRequest};
 use fencelock_quorum::QuorumStore;
@@ -48,7 +47,9 @@ impl Fixture {
 async fn servers(count: usize) -> Vec<RedisServer> {
     let servers: Vec<_> = (0..count).map(|_| RedisServer::start()).collect();
     for server in &servers {
-        let new = patient(server).initialise(Duration::from_secs(60), IfUsed::Refuse).await;
+        let new = tolerant_builder(server.url())
+            .initialise(Duration::from_secs(60), IfUsed::Refuse)
+            .await;
         assert!(matches!(new, Ok(Initialised::Written { .. })), "{new:?}");
     }
     servers
@@ -56,11 +57,6 @@ async fn servers(count: usize) -> Vec<RedisServer> {
 
 fn connect(servers: &[RedisServer]) -> Client {
     quorum_builder(servers).build().expect("valid URLs")
-}
-
-/// Prepares a client of one server, whose requests do not time out on a loaded machine.
-fn patient(server: &RedisServer) -> ClientBuilder {
-    tolerant_builder(server.url())
 }
 
 /// Returns a client with the default timeouts, once it has connected.
@@ -142,7 +138,7 @@ async fn lost_majority_is_reported_promptly_and_names_each_server() {
     // The failed attempt leaves nothing on the remaining servers.
     let end = Instant::now() + TIMEOUT;
     for server in [1, 3, 4] {
-        let one = patient(&fixture.servers[server]).build().expect("a valid URL");
+        let one = tolerant_builder(fixture.servers[server].url()).build().expect("a valid URL");
         while !matches!(one.inspect("other").await, Ok(Inspection::Free { .. })) {
             assert!(Instant::now() < end, "the lock was not freed in time");
             tokio::time::sleep(millis(5)).await;
@@ -186,7 +182,7 @@ async fn silent_server_does_not_delay_a_majority() {
     assert_eq!(within(guard.release()).await, Released::Held);
     // The unanswered request leaves nothing on that server.
     proxy.heal();
-    let behind = patient(&servers[0]).build().expect("a valid URL");
+    let behind = tolerant_builder(servers[0].url()).build().expect("a valid URL");
     let end = Instant::now() + TIMEOUT;
     while !matches!(behind.inspect("job").await, Ok(Inspection::Free { .. })) {
         assert!(Instant::now() < end, "the lock was not freed in time");
@@ -210,7 +206,7 @@ async fn failed_ballot_releases_a_grant_whose_reply_was_lost() {
 
     let mut held = Vec::new();
     for server in &servers[..2] {
-        let one = patient(server).build().expect("a valid URL");
+        let one = tolerant_builder(server.url()).build().expect("a valid URL");
         held.push(within(take(one.mutex("job").ttl(Duration::from_secs(30)))).await);
     }
 
@@ -221,7 +217,7 @@ async fn failed_ballot_releases_a_grant_whose_reply_was_lost() {
     let attempt = quorum.acquire(&request, by).await.expect("four servers reply").answer;
     assert!(matches!(attempt, Acquired::Busy(_)), "{attempt:?}");
 
-    let behind = patient(&servers[2]).build().expect("a valid URL");
+    let behind = tolerant_builder(servers[2].url()).build().expect("a valid URL");
     let end = Instant::now() + millis(1_000);
     while !matches!(behind.inspect("job").await, Ok(Inspection::Free { .. })) {
         assert!(Instant::now() < end, "the lock was not freed within a second");
@@ -245,7 +241,7 @@ async fn busy_try_leaves_no_grant_once_a_link_has_healed_needs_extended() {
 
     let mut held = Vec::new();
     for server in &servers[..2] {
-        let one = patient(server).build().expect("a valid URL");
+        let one = tolerant_builder(server.url()).build().expect("a valid URL");
         held.push(within(take(one.mutex("job").ttl(secs(30)))).await);
     }
 
@@ -255,9 +251,10 @@ async fn busy_try_leaves_no_grant_once_a_link_has_healed_needs_extended() {
     let attempt = mutex.try_lock().await.expect("four servers reply");
     assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
 
+    // The server has a grant at this point in most runs, but not in all.
     proxy.heal();
 
-    let behind = patient(&servers[2]).build().expect("a valid URL");
+    let behind = tolerant_builder(servers[2].url()).build().expect("a valid URL");
     let is_free = async || matches!(behind.inspect("job").await, Ok(Inspection::Free { .. }));
     until_async("the unseen grant is released", is_free).await;
     assert!(held.iter().all(Guard::is_valid), "the other holder's leases are intact");
@@ -273,7 +270,7 @@ async fn restarted_server_is_healed_but_quarantined() {
     let guard = within(take(client.mutex("job").ttl(TTL))).await;
     fixture.servers[0].kill();
     fixture.servers[0].restart();
-    let one = patient(&fixture.servers[0]).build().expect("a valid URL");
+    let one = tolerant_builder(fixture.servers[0].url()).build().expect("a valid URL");
     let end = Instant::now() + TIMEOUT;
     loop {
         if let Ok(Inspection::Held(holder)) = one.inspect("job").await {
@@ -306,7 +303,7 @@ fn subscribed_servers(servers: &[RedisServer]) -> usize {
 async fn queue_entries(servers: &[RedisServer]) -> u32 {
     let mut queue_entries = 0;
     for server in servers {
-        let one = patient(server).build().expect("a valid URL");
+        let one = tolerant_builder(server.url()).build().expect("a valid URL");
         if let Inspection::Held(holder) = one.inspect("job").await.expect("the store replies") {
             queue_entries += holder.waiting;
         }
