@@ -5,7 +5,7 @@ use std::{pin::pin, time::Duration};
 use fencelock::{Client, Held};
 
 const PERIOD: Duration = Duration::from_secs(60);
-/// Cancels a hung job. Keep it above `PERIOD` and your slowest run.
+/// Cancels a hung job. Keep it above `min_hold` and your slowest run.
 const MAX_HOLD: Duration = Duration::from_secs(3600);
 
 async fn clean_up<F>(locks: Client, job: impl Fn(Held) -> F, shutdown: impl Future)
@@ -66,4 +66,19 @@ async fn shutdown_lets_the_job_finish() {
     clean_up(store.client(), job, tokio::time::sleep(Duration::from_secs(1))).await;
 
     assert!(has_finished.get());
+}
+
+#[tokio::test(start_paused = true)]
+async fn hung_job_is_cancelled_and_runs_again() {
+    let store = fencelock::testing::TestStore::new();
+    let runs = std::cell::Cell::new(0);
+    let job = |_held| async {
+        runs.set(runs.get() + 1);
+        std::future::pending().await
+    };
+    let replica = clean_up(store.client(), job, std::future::pending::<()>());
+
+    tokio::time::timeout(MAX_HOLD + 2 * PERIOD, replica).await.unwrap_err();
+
+    assert_eq!(runs.get(), 2);
 }
