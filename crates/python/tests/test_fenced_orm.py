@@ -189,7 +189,7 @@ def db(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Database]:
     with closing(db):
         db.execute("CREATE TABLE shop_account (id int PRIMARY KEY, balance int, fence bigint)")
         db.execute("INSERT INTO shop_account VALUES (1, 100, 0)")
-        db.execute("CREATE TABLE shop_charge (id uuid PRIMARY KEY)")
+        db.execute("CREATE TABLE shop_charge (id uuid, account_id int)")
         yield db
         db.execute("DROP TABLE shop_charge")
         db.execute("DROP TABLE shop_account")

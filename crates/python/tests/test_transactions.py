@@ -38,7 +38,7 @@ FASTAPI_THREADS = 40
 ACCOUNTS = """
 CREATE TABLE shop_account (id integer PRIMARY KEY, balance integer, fence bigint NOT NULL);
 INSERT INTO shop_account VALUES (1, 100, 0);
-CREATE TABLE shop_charge (id uuid PRIMARY KEY);
+CREATE TABLE shop_charge (id uuid, account_id int, PRIMARY KEY (id, account_id));
 CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
     AS 'BEGIN PERFORM pg_sleep(0.02); RETURN NULL; END';
 CREATE CONSTRAINT TRIGGER slow_commit AFTER UPDATE ON shop_account
@@ -207,7 +207,7 @@ def test_concurrent_requests_lose_no_update(
     assert balance(shop) == 60
 
 
-def test_repeated_request_charges_once(
+def test_repeated_request_charges_each_account_once(
     project: Project, shop: psycopg.Connection, store: Redis
 ) -> None:
     app = project.serve(project.source(is_fenced=True), store)
@@ -217,6 +217,13 @@ def test_repeated_request_charges_once(
 
     assert {status.result() for status in statuses} == {200}
     assert balance(shop) == 99
+
+    other_account = f"/accounts/2/charges/{request_id}"
+    assert app.post(other_account) == 404
+
+    shop.execute("INSERT INTO shop_account VALUES (2, 100, 0)")
+    assert app.post(other_account) == 200
+    assert shop.execute("SELECT balance FROM shop_account").fetchall() == [(99,), (99,)]
 
 
 @pytest.mark.parametrize("project", ["fastapi", "fastapi-async"], indirect=True)
