@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use fencelock::{Attempt, ErrorKind, Released, config::Renew};
+use fencelock::{Attempt, Client, ErrorKind, Released, config::Renew};
 
 use crate::support::{
     SHORT_TTL, TIMEOUT, TestStore, background_runtime, is_free, millis, take, until_free, within,
@@ -69,35 +69,50 @@ async fn sets_tickets_runs_and_drops_work() {
 
 #[test]
 fn guard_outlives_its_runtime() {
-    for store in TestStore::all_variants() {
-        let client = &store.tolerant_client();
-        let first = background_runtime();
-        let guard = first.block_on(take(client.mutex("job").ttl(SHORT_TTL)));
-        first.shutdown_timeout(millis(100));
-        background_runtime().block_on(async {
-            for _ in 0..3 {
-                within(guard.deadline_changed(guard.deadline())).await;
-                assert!(guard.is_valid(), "{}", client.store_display());
-            }
-            assert_eq!(guard.release().await, Released::Held, "{}", client.store_display());
-        });
-        let guard = background_runtime().block_on(take(client.mutex("job").ttl(millis(30_000))));
-        drop(guard);
-        background_runtime().block_on(until_free(client, "job", TIMEOUT));
-    }
+    let stores = TestStore::all_variants();
+
+    std::thread::scope(|scope| {
+        for store in &stores {
+            let client = store.tolerant_client();
+            scope.spawn(move || assert_guard_outlives_its_runtime(&client));
+        }
+    });
+}
+
+fn assert_guard_outlives_its_runtime(client: &Client) {
+    let first = background_runtime();
+    let guard = first.block_on(take(client.mutex("job").ttl(SHORT_TTL)));
+    first.shutdown_timeout(millis(100));
+
+    background_runtime().block_on(async {
+        for _ in 0..3 {
+            within(guard.deadline_changed(guard.deadline())).await;
+            assert!(guard.is_valid(), "{}", client.store_display());
+        }
+        assert_eq!(guard.release().await, Released::Held, "{}", client.store_display());
+    });
+
+    let guard = background_runtime().block_on(take(client.mutex("job").ttl(millis(30_000))));
+    drop(guard);
+    background_runtime().block_on(until_free(client, "job", TIMEOUT));
 }
 
 #[tokio::test]
 async fn late_release_does_not_free_the_next_holders_lock() {
-    for store in TestStore::all_variants() {
+    let stores = TestStore::all_variants();
+    let each = stores.iter().map(async |store| {
         let client = &store.tolerant_client();
         let what = client.store_display();
-        let late = client.mutex("job").ttl(millis(1_000)).renewal(Renew::Manual);
+        let late = client.mutex("job").ttl(SHORT_TTL).renewal(Renew::Manual);
         let late = late.lock().await.unwrap();
+
         within(late.lost()).await;
         let next = within(client.mutex("job").lock()).await.unwrap();
+
         assert_ne!(late.release().await, Released::Held, "{what}");
         assert!(next.is_valid());
         assert_eq!(next.release().await, Released::Held, "{what}");
-    }
+    });
+
+    futures_util::future::join_all(each).await;
 }
