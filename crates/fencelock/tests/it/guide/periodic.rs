@@ -74,7 +74,7 @@ async fn hung_job_is_cancelled_and_runs_again() {
     let runs = std::cell::Cell::new(0);
     let job = |_held| async {
         runs.set(runs.get() + 1);
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     let replica = clean_up(store.client(), job, std::future::pending::<()>());
 
