@@ -196,6 +196,28 @@ fn refusal_mentions_a_lone_user_once() {
     }
 }
 
+#[test]
+fn doctor_mentions_a_lone_user_only_if_it_was_refused() {
+    let (closed, open) = (server(), RedisServer::start());
+
+    for (server, url, mentions) in [
+        (&closed, "redis://app:@HOST", 1),
+        (&closed, "redis://app@HOST", 1),
+        (&closed, "redis://HOST?username=app", 1),
+        (&closed, "redis://app@HOST?username=app", 1),
+        (&closed, "redis://HOST", 0),
+        (&closed, "redis://app:wr0ng-pass@HOST", 0),
+        (&open, "redis://app:@HOST", 0),
+    ] {
+        let fixture = Fixture::at(&url.replace("HOST", &server.addr()));
+
+        let ended = fixture.run(["doctor", "--json"]);
+
+        let remedies = ended.stdout.matches("use USER:PASSWORD@HOST").count();
+        assert_eq!(remedies, mentions, "{url}: {ended:?}");
+    }
+}
+
 /// Without its colon, a password parses as a user name, which messages normally show.
 #[test]
 fn password_without_a_colon_is_not_printed() {
