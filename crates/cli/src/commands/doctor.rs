@@ -9,7 +9,7 @@ use crate::base::duration;
 use crate::base::failure::Failure;
 use crate::base::names::{self, NameEncoding};
 use crate::base::redact::redact;
-use crate::locking::context::{Context, LONE_USER_ADVICE};
+use crate::locking::context::Context;
 use crate::view;
 
 /// One line of `--json`. Scripts depend on these fields.
@@ -26,17 +26,13 @@ pub(super) fn execute(arguments: &Doctor) -> Result<u8, Failure> {
     let prefix = names::prefix(arguments.prefix.as_deref(), NameEncoding::Text)?;
     context.check_lease(context.settings.ttl.as_ref())?;
 
-    let mut report = context.with_client(async |client| {
+    let report = context.with_client(async |client| {
         // The diagnosis covers a wrong password too.
         client.warm_up().await;
 
         let options = Options::default().ttl(context.ttl()).prefix(prefix);
         client.doctor(options).await.map_err(|error| Failure::of_library(&error))
     })?;
-
-    if context.store.lacks_password() {
-        explain_lone_user(&mut report.checks);
-    }
 
     let settings = settings(&context);
     let status = report.status();
@@ -56,19 +52,6 @@ pub(super) fn execute(arguments: &Doctor) -> Result<u8, Failure> {
 
     let fails_at = if arguments.strict { Status::Warn } else { Status::Fail };
     if status >= fails_at { Ok(1) } else { Ok(0) }
-}
-
-/// Adds the advice that the library cannot give, because it gets the URL without the user name.
-fn explain_lone_user(checks: &mut [Check]) {
-    for check in checks {
-        let needs_password = check.detail.contains("NOAUTH");
-        // The library still sees a user name in the URL's query.
-        let has_advice = check.detail.contains("USER:PASSWORD@HOST");
-
-        if needs_password && !has_advice {
-            check.detail += &format!("; {LONE_USER_ADVICE}");
-        }
-    }
 }
 
 fn settings(context: &Context) -> Vec<String> {

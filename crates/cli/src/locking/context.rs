@@ -19,10 +19,6 @@ use crate::settings::{
     Key, Layer, LockMode, Origin, Settings, Sourced, is_store_url, mark_ignored,
 };
 
-/// Completes a server's refusal if the URL's user name was ignored.
-pub(crate) const LONE_USER_ADVICE: &str = "the URL has a user name but no password; \
-    use USER:PASSWORD@HOST, :PASSWORD@HOST or --store-password-file";
-
 /// The state shared by the steps of one subcommand.
 #[derive(Debug)]
 pub(crate) struct Context {
@@ -203,8 +199,11 @@ impl Context {
             );
             return failure.with_message(message);
         }
-        if error.kind() == ErrorKind::Denied && self.store.lacks_password() {
-            let message = format!("{failure}; {LONE_USER_ADVICE}");
+        if error.kind() == ErrorKind::Denied && self.store.withholds_user() {
+            let message = format!(
+                "{failure}; the URL has a user name but no password; use USER:PASSWORD@HOST, \
+                 :PASSWORD@HOST or --store-password-file"
+            );
             return failure.with_message(message);
         }
         if error.kind() == ErrorKind::CrossSlot {

@@ -35,6 +35,8 @@ pub(crate) struct Store {
     password_file: Option<Sourced<String>>,
     /// Whether a URL had a user name for which no password was given.
     lacks_password: bool,
+    /// Whether the library gets a URL without such a name, and so cannot explain a refusal.
+    withholds_user: bool,
     password_override: Option<Origin>,
     config: Config,
 }
@@ -43,7 +45,7 @@ pub(crate) struct Store {
 pub(crate) struct Node {
     url: String,
     password: Option<CredentialsProvider>,
-    /// The URL as it was given, if `url` has lost a user that a command still inherits.
+    /// The URL as it was given, if `url` has lost a user that the library and a command still get.
     url_with_user: Option<String>,
 }
 
@@ -79,6 +81,7 @@ impl Store {
             connect_timeout: settings.connect_timeout,
             password_file: None,
             lacks_password: false,
+            withholds_user: false,
             password_override: None,
             config: settings.config.clone(),
         };
@@ -129,14 +132,15 @@ impl Store {
                 continue;
             }
             let Some(url) = without_lone_user(&node.url) else { continue };
+            let has_empty_password = has_store_password(&node.url);
 
             // The server assumes the default user, so that name is not lost.
             if !node.url.contains("://default@") {
                 self.lacks_password = true;
+                self.withholds_user |= !has_empty_password;
             }
 
             // A nested command can have its own password for the user of `app:@host`.
-            let has_empty_password = has_store_password(&node.url);
             if has_empty_password {
                 node.url_with_user = Some(node.url.clone());
             }
@@ -148,6 +152,11 @@ impl Store {
     /// Whether a URL had a user without a password.
     pub(crate) fn lacks_password(&self) -> bool {
         self.lacks_password
+    }
+
+    /// Returns whether a user without a password was withheld from the library.
+    pub(crate) fn withholds_user(&self) -> bool {
+        self.withholds_user
     }
 
     /// Returns the setting that replaces a URL's own password, if there is one.
@@ -176,7 +185,7 @@ impl Store {
             return self.builder_with(only, dialect, prefix).build();
         }
 
-        let urls = self.nodes.iter().map(|node| &node.url);
+        let urls = self.nodes.iter().map(Node::client_url);
         let mut builder =
             Client::quorum_builder(urls).credentials(|index| self.nodes[index].password.clone());
         if let Some(timeout) = self.connect_timeout {
@@ -210,7 +219,7 @@ impl Store {
     }
 
     fn builder_with(&self, node: &Node, dialect: Dialect, prefix: Option<&str>) -> ClientBuilder {
-        let mut builder = Client::builder(&node.url);
+        let mut builder = Client::builder(node.client_url());
         if let Some(timeout) = self.connect_timeout {
             builder = builder.connect_timeout(timeout);
         }
@@ -237,7 +246,7 @@ impl Store {
     /// Returns a node's name for messages: its URL without the password, or a placeholder if the
     /// URL is invalid, because the password could then be anywhere in it.
     pub(crate) fn label(&self, node: &Node) -> String {
-        let is_valid = Client::builder(&node.url).build().is_ok()
+        let is_valid = Client::builder(node.client_url()).build().is_ok()
             || self.builder(node, self.selected_dialect()).build().is_ok();
         if is_valid { node.shown() } else { "(invalid URL)".to_owned() }
     }
@@ -362,6 +371,11 @@ impl Store {
 impl Node {
     fn new(url: String) -> Self {
         Self { url, password: None, url_with_user: None }
+    }
+
+    /// Returns the URL for the library, which masks a lone user in its own messages.
+    fn client_url(&self) -> &str {
+        self.url_with_user.as_deref().unwrap_or(&self.url)
     }
 
     /// Returns the URL without its password. Only safe to print if the URL is valid.

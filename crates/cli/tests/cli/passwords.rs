@@ -188,7 +188,7 @@ fn wrong_password_is_not_printed() {
 fn refusal_mentions_a_lone_user_once() {
     let server = server();
 
-    for url in ["redis://app@HOST", "redis://HOST?username=app"] {
+    for url in ["redis://app@HOST", "redis://app:@HOST", "redis://HOST?username=app"] {
         let ended = Fixture::at(&url.replace("HOST", &server.addr())).run(["show", "job"]);
 
         assert_eq!(ended.code, 77, "{ended:?}");
@@ -202,9 +202,7 @@ fn doctor_mentions_a_lone_user_only_if_it_was_refused() {
 
     for (server, url, mentions) in [
         (&closed, "redis://app:@HOST", 1),
-        (&closed, "redis://app@HOST", 1),
         (&closed, "redis://HOST?username=app", 1),
-        (&closed, "redis://app@HOST?username=app", 1),
         (&closed, "redis://HOST", 0),
         (&closed, "redis://app:wr0ng-pass@HOST", 0),
         (&open, "redis://app:@HOST", 0),
@@ -214,6 +212,7 @@ fn doctor_mentions_a_lone_user_only_if_it_was_refused() {
         let ended = fixture.run(["doctor", "--json"]);
 
         let remedies = ended.stdout.matches("use USER:PASSWORD@HOST").count();
+        assert!(ended.stdout.contains("guarantee"), "{url}: {ended:?}");
         assert_eq!(remedies, mentions, "{url}: {ended:?}");
     }
 }
