@@ -35,7 +35,7 @@ pub(crate) struct Store {
     password_file: Option<Sourced<String>>,
     /// Whether a URL had a user name for which no password was given.
     lacks_password: bool,
-    /// Whether the library gets a URL without such a name, and so cannot explain a refusal.
+    /// Whether such a name was withheld from the library, which then cannot explain a refusal.
     withholds_user: bool,
     password_override: Option<Origin>,
     config: Config,
@@ -126,6 +126,8 @@ impl Store {
 
     /// Removes Redis user names that have no password. They are never sent to a server, and may be
     /// a password missing its colon, which messages would print.
+    ///
+    /// The library still gets `app:@host`, because only it knows which server refused.
     fn forget_lone_users(&mut self) {
         for node in &mut self.nodes {
             if !node.is_redis() || node.password.is_some() {
@@ -373,7 +375,7 @@ impl Node {
         Self { url, password: None, url_with_user: None }
     }
 
-    /// Returns the URL for the library, which masks a lone user in its own messages.
+    /// Returns the URL for the library, which masks its secrets. Do not print it.
     fn client_url(&self) -> &str {
         self.url_with_user.as_deref().unwrap_or(&self.url)
     }
