@@ -243,6 +243,8 @@ fn password_without_a_colon_is_not_printed() {
 }
 
 /// Runs the commands that name or export their store. `HOST` and `SECRET` are placeholders in `url`.
+///
+/// Only a URL that the server accepts is exported. `USER:@HOST` then keeps its user on purpose.
 fn assert_hidden(url: &str, server: &RedisServer) {
     // Messages would percent-encode a hyphen, and the search would then miss the password.
     let secret = "madeUpSecret";
