@@ -17,6 +17,9 @@ impl Mutex {
     /// [`Guard::release_now`](crate::Guard::release_now) bypasses it, for a job that should be
     /// retried after a failure.
     ///
+    /// An interval timer starts with its process, so the machines do not fire together. With such a
+    /// timer, set `min_hold` to nine tenths of the period.
+    ///
     /// If the timer fires more often than machines can be late, put the scheduled time in the
     /// lock's name. Take that time from the schedule, not from the clock, so that all machines use
     /// the same name. A slow job can then overlap the next one. If it must not, use one name and a
