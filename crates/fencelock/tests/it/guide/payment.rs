@@ -37,7 +37,8 @@ async fn pay(
     };
 
     let payment = guard.run(move |held| async move {
-        // An earlier attempt can have committed after its caller had gone.
+        // An earlier attempt can have committed after its caller had gone. If you fence the write,
+        // store the fencing token before this read, or it can miss a commit that is on its way.
         if database.has_payment(invoice, &request_id).await? {
             return Ok(());
         }
