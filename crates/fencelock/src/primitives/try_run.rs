@@ -18,9 +18,10 @@ impl Mutex {
     /// retried after a failure.
     ///
     /// An interval timer starts with its process, so the machines do not fire together. With such a
-    /// timer, set `min_hold` to nine tenths of the period.
+    /// timer, set `min_hold` to nine tenths of the period. If that exceeds a day or a quorum's
+    /// maximum TTL, which is 60 s by default, run the timer on a leader instead.
     ///
-    /// If the timer fires more often than machines can be late, put the scheduled time in the
+    /// If a schedule fires more often than machines can be late, put the scheduled time in the
     /// lock's name. Take that time from the schedule, not from the clock, so that all machines use
     /// the same name. A slow job can then overlap the next one. If it must not, use one name and a
     /// `min_hold` shorter than the interval.
