@@ -1,0 +1,93 @@
+"""Work that fails under `run_in_thread` frees its locals and arguments with its exception.
+
+A connection among them would otherwise keep its transaction and row locks until a collection.
+"""
+
+import asyncio
+import gc
+import logging
+import threading
+import weakref
+from collections.abc import Callable, Iterator
+
+import pytest
+from asgiref.sync import sync_to_async
+
+from fencelock import Guard
+from fencelock.testing import TestStore
+from support import LIMIT, eventually, eventually_async
+
+
+class Connection:
+    pass
+
+
+class FailingWork:
+    """Opens a connection and is given another. It fails once `may_fail` is set."""
+
+    def __init__(self) -> None:
+        self.connections: weakref.WeakSet[Connection] = weakref.WeakSet()
+        self.has_begun = threading.Event()
+        self.may_fail = threading.Event()
+
+    def __call__(self, held: Guard, given: Connection) -> None:
+        own = Connection()
+        self.connections.update([own, given])
+        self.has_begun.set()
+
+        assert self.may_fail.wait(LIMIT)
+        raise ValueError("no funds")
+
+    async def call(self, via: Callable | None) -> type[BaseException] | None:
+        """Handles the error as a view would, which keeps no reference to it."""
+        lock = TestStore().client().lock("account", max_hold=LIMIT)
+        try:
+            await lock.run_in_thread(self, Connection(), via=via)
+        except BaseException as error:
+            return type(error)
+        return None
+
+
+@pytest.fixture(autouse=True)
+def without_collections_or_kept_records() -> Iterator[None]:
+    gc.disable()
+    logging.disable()  # pytest keeps each record, and so its exception.
+    yield
+
+    logging.disable(logging.NOTSET)
+    gc.enable()
+
+
+@pytest.mark.parametrize("via", [None, sync_to_async])
+def test_failed_work_frees_its_connections(via: Callable | None) -> None:
+    work = FailingWork()
+    work.may_fail.set()
+
+    raised = asyncio.run(work.call(via))
+
+    assert raised is ValueError
+    eventually(lambda: not work.connections)
+
+
+@pytest.mark.parametrize("via", [None, sync_to_async])
+@pytest.mark.parametrize("cancellations", [1, 2])
+def test_failed_work_of_a_cancelled_call_frees_its_connections(
+    via: Callable | None, cancellations: int
+) -> None:
+    work = FailingWork()
+
+    async def main() -> type[BaseException] | None:
+        call = asyncio.create_task(work.call(via))
+        await eventually_async(work.has_begun.is_set)
+        for _ in range(cancellations):
+            call.cancel()
+            await asyncio.sleep(0)
+
+        work.may_fail.set()
+        await eventually_async(lambda: len(asyncio.all_tasks()) == 1)
+        return await call
+
+    raised = asyncio.run(main())
+
+    assert raised is asyncio.CancelledError
+    eventually(lambda: not work.connections)
