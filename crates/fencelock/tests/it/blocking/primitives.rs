@@ -1,10 +1,12 @@
 //! Tests each blocking primitive on every store, without a runtime.
 
-use fencelock::{Attempt, ErrorKind, LossReason, blocking, sync::Part};
+use std::time::Instant;
+
+use fencelock::{Attempt, ErrorKind, LossReason, blocking, election::Observed, sync::Part};
 
 use crate::{
     scoped::apis::{Outcome, TTL},
-    support::BlockingPair,
+    support::{BlockingPair, millis, secs},
 };
 
 #[test]
@@ -84,8 +86,6 @@ fn invalid_counts_are_rejected_before_any_request() {
 fn elections_work_without_a_runtime() {
     use std::ops::ControlFlow;
 
-    use fencelock::election::Observed;
-
     for pair in &BlockingPair::all() {
         let (own, other) = (pair.own.election("boss").ttl(TTL), pair.other.election("boss"));
         let mut changes = other.observe().poll_interval(std::time::Duration::from_millis(50));
@@ -125,5 +125,39 @@ fn elections_work_without_a_runtime() {
             matches!(reason, Some(LossReason::Taken | LossReason::ExpiredAtStore)),
             "{reason:?}"
         );
+    }
+}
+
+#[test]
+fn next_within_returns_none_if_the_leader_does_not_change() {
+    for pair in &BlockingPair::all() {
+        let mut changes = pair.other.election("boss").observe().poll_interval(millis(50));
+        assert_eq!(changes.next().unwrap().unwrap(), Observed::Vacant);
+        let span = millis(200);
+
+        let start = Instant::now();
+        let change = changes.next_within(span);
+        let waited = start.elapsed();
+
+        assert!(change.is_none(), "{change:?}");
+        assert!(waited >= span, "{waited:?}");
+    }
+}
+
+#[test]
+fn next_within_returns_a_new_leader_even_after_a_timeout() {
+    for pair in &BlockingPair::all() {
+        let mut changes = pair.other.election("boss").observe().poll_interval(millis(50));
+        assert_eq!(changes.next().unwrap().unwrap(), Observed::Vacant);
+        assert!(changes.next_within(millis(10)).is_none());
+
+        let leadership = pair.own.election("boss").campaign("first").unwrap();
+        let change = changes.next_within(secs(60));
+
+        let Some(Ok(Observed::Leader(leader))) = change else {
+            panic!("expected a leader, not {change:?}")
+        };
+        assert_eq!(leader.info, "first");
+        assert_eq!(leader.term, leadership.term());
     }
 }
