@@ -26,6 +26,9 @@ use crate::types::{Error, limits};
 /// not learn of its round within half the [`ttl`](Barrier::ttl) either fails with `TooLate` or
 /// counts towards the next round.
 ///
+/// A failover that loses writes can leave the parties a round apart. On Redis, add `?replicas=N` to
+/// the URL, where N counts every replica.
+///
 /// # Examples
 ///
 /// ```

@@ -34,6 +34,11 @@ use crate::types::{Error, Inspection, limits};
 /// [`ClientBuilder::retain`](crate::config::ClientBuilder::retain)). Using a different count during that
 /// time is an error that reports both values.
 ///
+/// # Limits
+///
+/// A failover that loses writes can forget a step, which leaves the latch closed. On Redis, add
+/// `?replicas=N` to the URL, where N counts every replica.
+///
 /// # Examples
 ///
 /// ```
