@@ -139,9 +139,7 @@ impl Postgres {
     /// Returns a `psql` command for the superuser, with unaligned output and no headers.
     #[must_use]
     pub fn psql(&self) -> Command {
-        let mut psql = programs::postgres("psql");
-        psql.args(["-XAtq", "-v", "ON_ERROR_STOP=1", "-d", &self.superuser()]);
-        psql
+        programs::psql(&self.superuser())
     }
 
     /// Runs `script` as the superuser and returns its rows, without the last newline.
@@ -150,9 +148,7 @@ impl Postgres {
     #[track_caller]
     #[allow(clippy::must_use_candidate)] // Many statements return nothing.
     pub fn sql(&self, script: &str) -> String {
-        let mut psql = self.psql();
-        psql.arg("-c").arg(script);
-        programs::run(psql).trim_end_matches('\n').to_owned()
+        programs::sql(self.psql(), script)
     }
 
     /// Returns the server's log, including that of earlier runs.

@@ -2,7 +2,7 @@
 
 use std::{
     env, fs,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, Command},
     sync::{Mutex, PoisonError},
 };
@@ -17,6 +17,7 @@ const SETTINGS: &str = "pgbouncer.ini";
 /// A pooler in transaction mode. It stops when dropped or when this process ends.
 #[derive(Debug)]
 pub struct PgBouncer {
+    program: PathBuf,
     child: Mutex<Option<Child>>,
     port: ReservedPort,
     folder: TempDir,
@@ -38,6 +39,38 @@ impl PgBouncer {
     /// Panics if PgBouncer is not installed or rejects a line.
     #[must_use]
     pub fn start_with(server: &Postgres, lines: &[&str]) -> Self {
+        let program =
+            program().expect("PgBouncer is not installed; run `testing/install pgbouncer`");
+        Self::start_program(program, server, lines)
+    }
+
+    /// Works like [`start_with`](Self::start_with), with a pooler that keeps track of prepared
+    /// statements. It is the program that `testing/pgbouncer` finds.
+    #[must_use]
+    pub fn start_keeping_statements(server: &Postgres, lines: &[&str]) -> Self {
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../pgbouncer");
+        let found = Command::new(script).output().expect("testing/pgbouncer runs");
+        assert!(
+            found.status.success(),
+            "PgBouncer 1.21 is missing; run `testing/install pgbouncer`"
+        );
+
+        let program = String::from_utf8_lossy(&found.stdout).trim_end().into();
+        Self::start_program(program, server, &[&["max_prepared_statements = 200"], lines].concat())
+    }
+
+    /// Works like [`start_with`](Self::start_with), with a pooler that passes the names of prepared
+    /// statements to whichever backend it uses.
+    #[must_use]
+    pub fn start_losing_statements(server: &Postgres, lines: &[&str]) -> Self {
+        // Older versions lack the setting, and behave as if it were 0.
+        if Self::version() < (1, 21) {
+            return Self::start_with(server, lines);
+        }
+        Self::start_with(server, &[&["max_prepared_statements = 0"], lines].concat())
+    }
+
+    fn start_program(program: PathBuf, server: &Postgres, lines: &[&str]) -> Self {
         let (port, folder) = (ReservedPort::random(), programs::folder());
         let (users, file) = (folder.path().join("users"), folder.path().join(SETTINGS));
         let settings = format!(
@@ -53,14 +86,13 @@ impl PgBouncer {
             fs::write(path, text).expect("the directory is writable");
             programs::give_away(path);
         }
-        let pooler = Self { child: Mutex::new(None), port, folder };
+        let pooler = Self { program, child: Mutex::new(None), port, folder };
         pooler.restart();
         pooler
     }
 
     /// Returns the major and minor version of the installed PgBouncer.
-    #[must_use]
-    pub fn version() -> (u32, u32) {
+    fn version() -> (u32, u32) {
         let mut command = Command::new(program().expect("PgBouncer is installed"));
         let output = command.arg("--version").output().expect("PgBouncer runs");
 
@@ -86,9 +118,7 @@ impl PgBouncer {
         self.kill();
         let starts = || self.log().matches("process up").count();
         let before = starts();
-        let program =
-            program().expect("PgBouncer is not installed; run `testing/install pgbouncer`");
-        let mut command = Command::new(program);
+        let mut command = Command::new(&self.program);
         command.arg(self.folder.path().join(SETTINGS));
         let mut child = programs::serve(command, self.folder.path());
         eventually(LIMIT, "PgBouncer is ready", || {
@@ -103,6 +133,30 @@ impl PgBouncer {
     #[must_use]
     pub fn url(&self) -> String {
         format!("postgres://postgres@127.0.0.1:{}/postgres", self.port())
+    }
+
+    /// Returns a command for `psql` that connects through this pooler.
+    #[must_use]
+    pub fn psql(&self) -> Command {
+        programs::psql(&self.url())
+    }
+
+    /// Works like [`Postgres::sql`], through this pooler.
+    #[track_caller]
+    #[allow(clippy::must_use_candidate)] // Many statements return nothing.
+    pub fn sql(&self, script: &str) -> String {
+        programs::sql(self.psql(), script)
+    }
+
+    /// Ends the only backend of a pool of one, and waits until the pooler has noticed.
+    pub fn replace_backend(&self, server: &Postgres) {
+        let is_closure = |line: &&str| line.contains(" S-") && line.contains("closing because");
+        let closures = || self.log().lines().filter(is_closure).count();
+        let pid = self.sql("SELECT pg_backend_pid()");
+        let before = closures();
+
+        server.sql(&format!("SELECT pg_terminate_backend({pid}, 30000)"));
+        eventually(LIMIT, "the pooler notices", || closures() > before);
     }
 
     /// Returns the port.

@@ -39,6 +39,20 @@ pub(super) fn postgres(program: &str) -> Command {
     command
 }
 
+/// Returns a command for `psql` that prints only rows, and stops at the first error.
+pub(super) fn psql(url: &str) -> Command {
+    let mut psql = postgres("psql");
+    psql.args(["-XAtq", "-v", "ON_ERROR_STOP=1", "-d", url]);
+    psql
+}
+
+/// Runs `script` with `psql` and returns its rows, without the last newline.
+#[track_caller]
+pub(super) fn sql(mut psql: Command, script: &str) -> String {
+    psql.arg("-c").arg(script);
+    run(psql).trim_end_matches('\n').to_owned()
+}
+
 pub(super) fn unprivileged(command: &mut Command) {
     if geteuid().is_root() {
         command.uid(NOBODY).gid(NOBODY).current_dir("/");
