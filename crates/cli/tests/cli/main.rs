@@ -39,6 +39,7 @@ mod one_term;
 mod operating;
 mod outages;
 mod passwords;
+mod pooler;
 mod postgres;
 mod preloaded;
 mod quorum;

@@ -55,7 +55,17 @@ pub(crate) struct Config {
     /// The limit for a request, which the store's caller applies.
     pub(crate) request_timeout: Option<Duration>,
     pub(crate) tcp: Tcp,
+    pub(crate) preparing: Preparing,
     schema: Option<String>,
+}
+
+/// Where statements may be prepared, as `prepared_statements` says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Preparing {
+    Never,
+    IfDirect,
+    /// Any pooler keeps track of prepared statements.
+    Always,
 }
 
 /// One of the servers to try.
@@ -102,6 +112,7 @@ impl Config {
             ("prefer", ChannelBinding::Prefer),
             ("require", ChannelBinding::Require),
         ];
+        let preparing_modes = [("true", Preparing::Always), ("false", Preparing::Never)];
 
         if let Some(schema) = given.raw("schema")
             && !(1..=SCHEMA_BYTES_MAX).contains(&schema.len())
@@ -135,6 +146,7 @@ impl Config {
         let tls = Tls::new(&given, home)?;
         let request_timeout = given.duration("request_timeout")?;
         let tcp = Tcp::new(&given)?;
+        let preparing = given.choice("prepared_statements", &preparing_modes)?;
         let application_name = text("application_name")
             .or_else(|| text("fallback_application_name"))
             .unwrap_or_else(|| "fencelock".into());
@@ -155,6 +167,7 @@ impl Config {
             discovery,
             request_timeout,
             tcp,
+            preparing: preparing.unwrap_or(Preparing::IfDirect),
             schema: text("schema"),
         })
     }

@@ -52,6 +52,7 @@ const TABLE: &[(&str, &str, Support)] = &[
     ("passfile", "PGPASSFILE", Used),
     ("password", "PGPASSWORD", Used),
     ("port", "PGPORT", Used),
+    ("prepared_statements", "", Used),
     ("replication", "", Only(&["0", "false", "no", "off"])),
     ("request_timeout", "", Used),
     (

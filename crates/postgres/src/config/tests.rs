@@ -114,6 +114,9 @@ fn invalid_parameters_are_refused_by_name() {
         ("request_timeout=0", "1ms to 3600s"),
         ("request_timeout=NaN", "1ms to 3600s"),
         ("request_timeout=", "1ms to 3600s"),
+        ("prepared_statements=yes", "must be one of: true, false"),
+        ("prepared_statements=", "must be one of: true, false"),
+        ("prepared_statement=true", "did you mean prepared_statements"),
         ("sslmod=require", "did you mean sslmode"),
         ("password=x&sslmod=require", "\"sslmod\""),
         ("currentSchema=s", "did you mean schema"),
@@ -149,6 +152,19 @@ fn request_timeout_is_a_duration() {
     for (text, millis) in [("250ms", 250), ("2.5s", 2_500), ("3", 3_000)] {
         let config = valid(&format!("postgres://h?request_timeout={text}"), &[]);
         assert_eq!(config.request_timeout, Some(Duration::from_millis(millis)));
+    }
+}
+
+#[test]
+fn prepared_statements_selects_the_same_locks() {
+    let plain = valid("postgres://h/db?schema=s", &[]);
+    assert_eq!(plain.preparing, Preparing::IfDirect);
+
+    for (text, expected) in [("true", Preparing::Always), ("False", Preparing::Never)] {
+        let config = valid(&format!("postgres://h/db?schema=s&prepared_statements={text}"), &[]);
+
+        assert_eq!(config.preparing, expected);
+        assert_eq!(config.to_string(), plain.to_string());
     }
 }
 

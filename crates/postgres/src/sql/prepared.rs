@@ -1,24 +1,34 @@
-//! Runs the statements of a lock transaction, and prepares them if the connection is direct.
+//! Runs the statements of a lock transaction, and prepares them where that works.
 //!
 //! Parsing and planning cost more than the rest of a transaction. Behind a pooler they must be
 //! repeated, because the next transaction may run in another backend.
 //!
 //! A pooler usually announces a process ID of its own at login, so a connection counts as direct
 //! while its transactions run in the announced process. If that proves wrong, the transaction is
-//! abandoned and the store never prepares again.
+//! abandoned and the store treats every later connection as pooled.
+//!
+//! `prepared_statements=true` says that the pooler prepares a statement in each backend that needs
+//! it. That is not trusted, so the statements there are [checked](crate::table::preparable). After
+//! one has been lost or mixed up, the store never prepares again.
 
-use std::{cell::RefCell, collections::HashMap, fmt, sync::atomic::Ordering::Relaxed};
+use std::{
+    cell::{Cell, RefCell},
+    collections::HashMap,
+    fmt,
+    sync::atomic::Ordering::Relaxed,
+};
 
 use bytes::BytesMut;
-use fencelock_store::StoreError;
+use fencelock_store::{StoreError, warn_once};
 use futures_util::{TryStreamExt, future::join};
 use tokio_postgres::{
     Error, Row, Statement,
-    error::SqlState,
+    error::{Severity, SqlState},
     types::{IsNull, ToSql, Type, to_sql_checked},
 };
 
 use super::session::{Failure, Session};
+use crate::{config::Preparing, table::preparable::Preparable};
 
 /// Preparing starts after this many transactions, so short-lived processes leave no session state.
 const WARM_UP_TRANSACTIONS: u32 = 8;
@@ -32,9 +42,25 @@ type Parameters<'a> = [(&'a (dyn ToSql + Sync), Type)];
 /// The prepared statements of one connection.
 #[derive(Default)]
 pub(crate) struct Prepared {
-    by_text: RefCell<HashMap<String, Statement>>,
-    /// The number of transactions that ran in the announced process.
-    direct_transactions: u32,
+    by_text: RefCell<HashMap<String, Named>>,
+    transactions: u32,
+    /// Whether the latest transaction failed because a name did not lead to its statement.
+    has_lost_statement: Cell<bool>,
+}
+
+/// A prepared statement, with what ensures that its name still means the same.
+#[derive(Clone)]
+enum Named {
+    /// Each transaction checks that it runs in the announced process.
+    Direct(Statement),
+    /// The statement checks this digest, which is its last parameter.
+    Pooled(Statement, i64),
+}
+
+impl Prepared {
+    fn depends_on_process(&self) -> bool {
+        self.by_text.borrow().values().any(|named| matches!(named, Named::Direct(_)))
+    }
 }
 
 impl Session {
@@ -47,39 +73,58 @@ impl Session {
     /// Returns the rows of a statement. Like the driver, this sends it when first polled.
     pub(crate) async fn query(
         &self,
-        sql: &str,
+        sql: &Preparable,
         parameters: &Parameters<'_>,
     ) -> Result<Vec<Row>, Error> {
-        let prepared = async |statement| {
+        let prepared = async |statement, parameters: &Parameters<'_>| {
             let rows = self.client().query_raw(&statement, redacted(parameters)).await?;
             rows.try_collect().await
         };
-        self.run(sql, parameters, prepared, self.client().query_typed(sql, parameters)).await
+        self.run(sql, parameters, prepared, self.client().query_typed(sql.text(), parameters)).await
     }
 
-    /// Returns the process in which the prepared statements exist, if there are any.
-    pub(crate) fn prepared_in(&self) -> Option<i32> {
-        if self.prepared.by_text.borrow().is_empty() {
-            return None;
+    /// Runs a query as [`without_flush`](Self::without_flush) does.
+    ///
+    /// It is prepared only behind a pooler, where waiters repeat it because they must poll.
+    pub(crate) async fn query_without_flush(
+        &self,
+        sql: &Preparable,
+        parameters: &Parameters<'_>,
+    ) -> Result<Vec<Row>, Failure> {
+        if !self.settings.is_pooled() || !self.should_prepare() {
+            return self.without_flush(self.client().query_typed(sql.text(), parameters)).await;
         }
-        self.connection.announced_pid
+
+        self.without_flush_after(&self.begin_prepared(), self.query(sql, parameters)).await
     }
 
     /// Works like [`query`](Self::query), but returns the number of affected rows.
     pub(crate) async fn execute(
         &self,
-        sql: &str,
+        sql: &Preparable,
         parameters: &Parameters<'_>,
     ) -> Result<u64, Error> {
-        let prepared =
-            async |statement| self.client().execute_raw(&statement, redacted(parameters)).await;
-        self.run(sql, parameters, prepared, self.client().execute_typed(sql, parameters)).await
+        let prepared = async |statement, parameters: &Parameters<'_>| {
+            self.client().execute_raw(&statement, redacted(parameters)).await
+        };
+        let unprepared = self.client().execute_typed(sql.text(), parameters);
+        self.run(sql, parameters, prepared, unprepared).await
+    }
+
+    /// Returns the only process in which the prepared statements may run, if there is one.
+    pub(crate) fn prepared_in(&self) -> Option<i32> {
+        if self.prepared.depends_on_process() { self.connection.announced_pid } else { None }
+    }
+
+    /// Returns whether a transaction was rolled back because a name did not lead to its statement.
+    pub(crate) fn has_lost_statement(&self) -> bool {
+        self.prepared.has_lost_statement.get()
     }
 
     /// Records the process that runs the current transaction.
     ///
-    /// Fails if statements were prepared in another one, because their names may mean something
-    /// else here.
+    /// Fails if unchecked statements were prepared in another one, because their names may mean
+    /// something else here.
     pub(crate) fn check_backend(&mut self, pid: i32) -> Result<(), Failure> {
         if self.connection.first_pid != Some(pid) {
             // Any subscriptions are in the other process.
@@ -87,14 +132,13 @@ impl Session {
             self.connection.channels().clear();
         }
 
-        let Prepared { by_text, direct_transactions } = &mut self.prepared;
+        self.prepared.transactions = self.prepared.transactions.saturating_add(1);
         if self.connection.announced_pid == Some(pid) {
-            *direct_transactions = direct_transactions.saturating_add(1);
             return Ok(());
         }
 
         self.settings.is_pooled.store(true, Relaxed);
-        if by_text.get_mut().is_empty() {
+        if !self.prepared.depends_on_process() {
             return Ok(());
         }
 
@@ -103,19 +147,30 @@ impl Session {
     }
 
     fn should_prepare(&self) -> bool {
-        self.prepared.direct_transactions >= WARM_UP_TRANSACTIONS && !self.settings.is_pooled()
+        let is_allowed = match self.settings.connector.config().preparing {
+            Preparing::Never => false,
+            Preparing::IfDirect => !self.settings.is_pooled(),
+            Preparing::Always => !self.settings.has_lost_statement.load(Relaxed),
+        };
+        is_allowed && self.prepared.transactions >= WARM_UP_TRANSACTIONS
     }
 
     async fn run<T>(
         &self,
-        sql: &str,
+        sql: &Preparable,
         parameters: &Parameters<'_>,
-        prepared: impl AsyncFnOnce(Statement) -> Result<T, Error>,
+        prepared: impl AsyncFnOnce(Statement, &Parameters<'_>) -> Result<T, Error>,
         unprepared: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        let statement = self.prepared.by_text.borrow().get(sql).cloned();
-        let result = match statement {
-            Some(statement) => prepared(statement).await,
+        let named = self.prepared.by_text.borrow().get(sql.text()).cloned();
+        let is_checked = matches!(named, Some(Named::Pooled(..)));
+
+        let result = match named {
+            Some(Named::Direct(statement)) => prepared(statement, parameters).await,
+            Some(Named::Pooled(statement, digest)) => {
+                let with_digest = [parameters, &[(&digest, Type::INT8)]].concat();
+                prepared(statement, &with_digest).await
+            }
             None if self.should_prepare() => {
                 let (result, preparation) = join(unprepared, self.prepare(sql, parameters)).await;
                 match (result, preparation) {
@@ -126,17 +181,58 @@ impl Session {
             None => unprepared.await,
         };
 
-        if result.as_ref().is_err_and(shows_shared_session) {
-            self.settings.is_pooled.store(true, Relaxed);
+        if let Err(error) = &result {
+            self.note_error(error, is_checked);
         }
         result
     }
 
-    async fn prepare(&self, sql: &str, parameters: &Parameters<'_>) -> Result<(), Error> {
-        let types: Vec<_> = parameters.iter().map(|(_, type_)| type_.clone()).collect();
-        let statement = self.client().prepare_typed(sql, &types).await?;
-        self.prepared.by_text.borrow_mut().insert(sql.to_owned(), statement);
+    async fn prepare(&self, sql: &Preparable, parameters: &Parameters<'_>) -> Result<(), Error> {
+        let mut types: Vec<_> = parameters.iter().map(|(_, type_)| type_.clone()).collect();
+
+        let named = if self.settings.is_pooled() {
+            types.push(Type::INT8);
+            let text = sql.checked_text(types.len());
+            Named::Pooled(self.client().prepare_typed(&text, &types).await?, sql.digest())
+        } else {
+            Named::Direct(self.client().prepare_typed(sql.text(), &types).await?)
+        };
+
+        self.prepared.by_text.borrow_mut().insert(sql.text().to_owned(), named);
         Ok(())
+    }
+
+    /// Learns what the error of a statement reveals about a pooler.
+    fn note_error(&self, error: &Error, is_checked: bool) {
+        let is_wrong_name = shows_shared_session(error);
+        if is_wrong_name {
+            self.settings.is_pooled.store(true, Relaxed);
+        }
+
+        // PgBouncer reports its own errors, such as a full pool, as protocol violations too. They
+        // end the connection, and so say nothing about the statement or its outcome.
+        let is_wrong_digest = is_checked && rejects_parameter(error);
+        let is_lost = (is_wrong_name || is_wrong_digest) && is_from_backend(error);
+        if !is_lost {
+            return;
+        }
+
+        self.prepared.has_lost_statement.set(true);
+        self.settings.has_lost_statement.store(true, Relaxed);
+
+        let store = self.settings.connector.config();
+        if store.preparing == Preparing::Always
+            && warn_once::record("postgres::pooler", &store.to_string())
+        {
+            // The command line shows this target by default.
+            tracing::warn!(
+                target: "fencelock_postgres::pooler",
+                %store,
+                "the pooler does not keep track of prepared statements, so this client has stopped \
+                 using them; remove prepared_statements from the URL, or set PgBouncer's \
+                 max_prepared_statements"
+            );
+        }
     }
 }
 
@@ -178,4 +274,19 @@ fn shows_shared_session(error: &Error) -> bool {
         SqlState::PROTOCOL_VIOLATION,
     ];
     error.code().is_some_and(|code| CODES.contains(code))
+}
+
+/// Returns whether a value was invalid, as a wrong digest is, or a value for another statement.
+fn rejects_parameter(error: &Error) -> bool {
+    // The statements themselves divide by zero, to undo a write.
+    let is_data_exception = |code: &SqlState| code.code().starts_with("22");
+    error.code().is_some_and(|code| is_data_exception(code) && *code != SqlState::DIVISION_BY_ZERO)
+}
+
+/// Returns whether the server itself failed the statement, which rolls its transaction back.
+fn is_from_backend(error: &Error) -> bool {
+    // The server names the function that raised each error, and a pooler has none to name.
+    error.as_db_error().is_some_and(|reply| {
+        reply.parsed_severity() == Some(Severity::Error) && reply.routine().is_some()
+    })
 }

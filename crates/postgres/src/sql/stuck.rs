@@ -152,7 +152,7 @@ async fn is_being_inserted(session: &Session, name: &LockName) -> Result<bool, F
     let parameters = [(&names as _, Type::BYTEA_ARRAY)];
     let insert = try_join(
         client.batch_execute("SET LOCAL lock_timeout = 1"),
-        client.execute_typed(&session.settings.sql.lock, &parameters),
+        client.execute_typed(session.settings.sql.lock.text(), &parameters),
     );
 
     match session.without_flush(insert).await {

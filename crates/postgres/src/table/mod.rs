@@ -3,5 +3,6 @@
 mod codec;
 pub(crate) mod known;
 mod polls;
+pub(crate) mod preparable;
 pub(crate) mod rows;
 pub(crate) mod schema;

@@ -17,10 +17,12 @@ use fencelock_store::{
 use fencelock_testkit::{PgBouncer, Postgres};
 use proptest::test_runner::{Config, TestCaseError, TestRunner};
 
-use crate::support::manual_store;
+use crate::support::{manual_store, warm_up};
 
 struct Schemas {
     pooler: Option<PgBouncer>,
+    /// Whether the stores prepare their statements behind the pooler.
+    prepares: bool,
     server: Arc<Postgres>,
     clock: ManualClock,
     /// The schema of the latest store.
@@ -34,7 +36,8 @@ impl Schemas {
         let mut running = RUNNING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let server = running.upgrade().unwrap_or_else(|| Arc::new(Postgres::start()));
         *running = Arc::downgrade(&server);
-        Self { pooler: None, server, clock: ManualClock::new(), schema: RefCell::default() }
+        let clock = ManualClock::new();
+        Self { pooler: None, prepares: false, server, clock, schema: RefCell::default() }
     }
 
     fn behind_pgbouncer() -> Self {
@@ -42,12 +45,28 @@ impl Schemas {
         Self { pooler: Some(PgBouncer::start(&direct.server)), ..direct }
     }
 
-    fn open(&self) -> PostgresStore {
+    fn preparing_behind_pgbouncer() -> Self {
+        let direct = Self::new();
+        // Consecutive transactions then run in different backends, once there are several.
+        let pooler =
+            PgBouncer::start_keeping_statements(&direct.server, &["server_round_robin = 1"]);
+        Self { pooler: Some(pooler), prepares: true, ..direct }
+    }
+
+    async fn open(&self) -> PostgresStore {
         let url = match &self.pooler {
             Some(pooler) => format!("{}?notify_port={}&", pooler.url(), self.server.port()),
             None => format!("{}?", self.server.url()),
         };
-        manual_store(&format!("{url}schema={}", self.schema.borrow()), &self.clock)
+        let url = format!("{url}schema={}", self.schema.borrow());
+        if !self.prepares {
+            return manual_store(&url, &self.clock);
+        }
+
+        // Most cases would otherwise end before the store had begun to prepare.
+        let store = manual_store(&format!("{url}&prepared_statements=true"), &self.clock);
+        warm_up(&store).await;
+        store
     }
 
     fn table(&self) -> String {
@@ -70,11 +89,11 @@ impl Harness for Schemas {
 
     async fn fresh(&self) -> PostgresStore {
         self.schema.replace(format!("s{}", rt::fresh_listener()));
-        self.open()
+        self.open().await
     }
 
     async fn another(&self, _: &PostgresStore) -> PostgresStore {
-        self.open()
+        self.open().await
     }
 
     async fn advance(&self, _: &PostgresStore, by: Duration) {
@@ -109,6 +128,15 @@ mod pooled {
     use super::{Schemas, conformance_suite};
 
     conformance_suite!(Schemas::behind_pgbouncer(), ignored: needs_extended_needs_pgbouncer);
+}
+
+mod prepared {
+    use super::{Schemas, conformance_suite};
+
+    conformance_suite!(
+        Schemas::preparing_behind_pgbouncer(),
+        ignored: needs_extended_needs_pgbouncer121
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tests that statements are prepared on a direct connection, and on no other.
+//! Tests that, by default, statements are prepared on a direct connection and on no other.
 
 use std::{
     io::{Read as _, Write as _},
@@ -10,10 +10,10 @@ use std::{
 use fencelock_core::Acquired;
 use fencelock_postgres::PostgresStore;
 use fencelock_store::Store;
-use fencelock_testkit::{Authority, PgBouncer, Postgres, eventually};
+use fencelock_testkit::{Authority, PgBouncer, Postgres};
 
 use crate::support::{
-    PATIENCE, acquire, locking_request, logged_problems, request, store, take, wait_for, warm_up,
+    acquire, locking_request, logged_problems, request, store, take, wait_for, warm_up,
 };
 
 /// Counts the executions of named statements, which the driver calls `s0`, `s1` and so on.
@@ -151,17 +151,12 @@ async fn nothing_is_prepared_through_a_pooler_needs_pgbouncer() {
 #[ignore = "needs PgBouncer"]
 async fn a_pooler_that_was_taken_for_a_server_fails_no_request_needs_extended_needs_pgbouncer() {
     let server = Postgres::builder().setting("log_statement", "all").start();
-    let mut settings = vec!["default_pool_size = 1"];
-    // Older versions lack the setting, and behave as if it were 0.
-    if PgBouncer::version() >= (1, 21) {
-        settings.push("max_prepared_statements = 0");
-    }
-    let pooler = PgBouncer::start_with(&server, &settings);
+    let pooler = PgBouncer::start_losing_statements(&server, &["default_pool_size = 1"]);
     let store = mistake_for_a_server(&server, &pooler).await;
     let prepared = prepared_executions(&server);
     assert!(prepared > 0);
 
-    replace_backend(&server, &pooler);
+    pooler.replace_backend(&server);
     assert!(matches!(acquire(&store, &request("held")).await.unwrap(), Acquired::Busy(_)));
     assert!(server.log().contains("does not exist"), "the new backend lacked the statements");
 
@@ -174,13 +169,12 @@ async fn a_pooler_that_was_taken_for_a_server_fails_no_request_needs_extended_ne
 #[ignore = "needs PgBouncer 1.21"]
 async fn a_preparing_pooler_that_was_taken_for_a_server_fails_no_request_needs_pgbouncer121() {
     let server = Postgres::builder().setting("log_statement", "all").start();
-    let settings = ["default_pool_size = 1", "max_prepared_statements = 200"];
-    let pooler = PgBouncer::start_with(&server, &settings);
+    let pooler = PgBouncer::start_keeping_statements(&server, &["default_pool_size = 1"]);
     let store = mistake_for_a_server(&server, &pooler).await;
     let renamed_executions = || server.log().matches("execute PGBOUNCER_").count();
     assert!(renamed_executions() > 0);
 
-    replace_backend(&server, &pooler);
+    pooler.replace_backend(&server);
     assert!(matches!(acquire(&store, &request("held")).await.unwrap(), Acquired::Busy(_)));
     assert!(!server.log().contains("does not exist"), "the pooler prepared the statements again");
 
@@ -200,11 +194,4 @@ async fn mistake_for_a_server(server: &Postgres, pooler: &PgBouncer) -> Postgres
     let store = store(&format!("postgres://postgres@127.0.0.1:{port}/postgres?sslmode=disable"));
     warm_up(&store).await;
     store
-}
-
-fn replace_backend(server: &Postgres, pooler: &PgBouncer) {
-    server.sql(&format!("SELECT pg_terminate_backend(pid, 30000) {BACKEND}"));
-    eventually(PATIENCE, "the pooler notices", || {
-        pooler.log().lines().any(|line| line.contains(" S-") && line.contains("closing because"))
-    });
 }

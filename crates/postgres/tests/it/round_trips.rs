@@ -11,8 +11,8 @@ use fencelock_store::{Store, rt};
 use fencelock_testkit::{PgBouncer, Postgres, Proxy};
 
 use crate::support::{
-    acquire, enqueue, inspect, locking_request, locking_transactions, logged_problems, ready,
-    release, request, soon, store, take, url_behind, waiter,
+    acquire, cycle, enqueue, inspect, locking_request, locking_transactions, logged_problems,
+    ready, release, request, soon, store, take, url_behind, waiter,
 };
 
 /// What has happened to a name before the request.
@@ -88,6 +88,15 @@ async fn requests_take_the_expected_round_trips_needs_pgbouncer() {
     let server = Postgres::builder().setting("log_statement", "all").start();
     let pooler = PgBouncer::start(&server);
     check_cases(&server, &pooler.url(), Route::Pooled).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PgBouncer 1.21"]
+async fn prepared_statements_add_no_round_trip_needs_pgbouncer121() {
+    let server = Postgres::builder().setting("log_statement", "all").start();
+    let pooler = PgBouncer::start_keeping_statements(&server, &[]);
+    let url = format!("{}?prepared_statements=true", pooler.url());
+    check_cases(&server, &url, Route::Pooled).await;
 }
 
 async fn check_cases(server: &Postgres, url: &str, route: Route) {
@@ -190,9 +199,4 @@ fn request_for(call: Call, lock: &str) -> AcquireRequest {
         Call::TryTwoNames => request = locking_request(lock),
     }
     request
-}
-
-async fn cycle(store: &PostgresStore, lock: &str) {
-    let (token, _) = take(store, lock).await;
-    assert_eq!(release(store, lock, token).await, Released::Held);
 }

@@ -3,7 +3,7 @@
 use std::{
     io::{Read as _, Write as _},
     net::{Shutdown, TcpListener, TcpStream},
-    process::Stdio,
+    process::{Command, Stdio},
     thread,
     time::{Duration, Instant},
 };
@@ -156,16 +156,25 @@ pub(crate) async fn ready(store: PostgresStore) -> PostgresStore {
     panic!("the server never replied within 10 ms");
 }
 
-/// Runs enough transactions that a direct connection has prepared its statements.
+/// Acquires and releases a lock that is free.
+pub(crate) async fn cycle(store: &PostgresStore, lock: &str) {
+    let (token, _) = take(store, lock).await;
+    assert_eq!(release(store, lock, token).await, Released::Held);
+}
+
+/// Runs enough transactions that a connection has prepared its statements, if it may.
 pub(crate) async fn warm_up(store: &PostgresStore) {
     for _ in 0..10 {
         let lock = format!("warm-up:{}", rt::fresh_listener());
-        assert_eq!(release(store, &lock, take(store, &lock).await.0).await, Released::Held);
+        cycle(store, &lock).await;
 
         let locking = locking_request(&lock);
         let _ = acquire(store, &locking).await.unwrap();
         let release = ReleaseRequest::new(locking.names, locking.token);
         assert_eq!(store.release(&release, soon(store)).await.unwrap().answer, Released::Held);
+
+        // Behind a pooler, only a name that the store knows is acquired with one statement.
+        cycle(store, &lock).await;
     }
 }
 
@@ -205,7 +214,11 @@ pub(crate) struct OpenTransaction(std::process::Child);
 
 impl OpenTransaction {
     pub(crate) fn after(server: &Postgres, statement: &str) -> Self {
-        let mut psql = server.psql();
+        Self::of(server.psql(), server, statement)
+    }
+
+    /// Works like `after`, with a `psql` that reaches the server in another way.
+    pub(crate) fn of(mut psql: Command, server: &Postgres, statement: &str) -> Self {
         psql.stdin(Stdio::piped()).stdout(Stdio::null());
         let mut child = spawn_tied(psql).unwrap();
         writeln!(child.stdin.as_mut().unwrap(), "BEGIN; {statement}; SELECT 'open';").unwrap();
