@@ -58,7 +58,7 @@ pub(crate) struct Context<'a> {
 impl<'a> Context<'a> {
     pub(crate) fn start(options: &'a Options, scenario: &Scenario, directory: &Path) -> Self {
         let Scenario { store, dialect, .. } = *scenario;
-        let servers = Servers::start(store);
+        let servers = Servers::start(store, options.variant);
         let (urls, variant) = (servers.urls(store, directory), options.variant);
         let counter_server = (dialect == Dialect::Native).then(RedisServer::start);
         // Each update connects anew, which over TCP would use up the ports in a long run.

@@ -60,6 +60,8 @@ pub(crate) enum Variant {
     NoQuarantine,
     /// Library clients ignore a quorum node's uptime; unsafe with empty-restart.
     NoRestartGuard,
+    /// Clients prepare their statements behind PgBouncer, which keeps them; needs 0.1.14 or newer.
+    PreparedStatements,
     /// Unsafe: library clients force-release locks without telling the checker.
     Forcing,
     /// Unsafe: each command on Redis has its own key prefix.

@@ -13,7 +13,7 @@ use fencelock_testkit::{RedisCluster, RedisServer, RedisServerBuilder, Replicate
 
 pub(crate) use self::postgres::Database;
 use crate::{
-    plan::Store,
+    plan::{Store, Variant},
     random::Random,
     target::runtime,
     time::{MAX_TTL, ms, wait_for},
@@ -41,7 +41,7 @@ pub(crate) enum Servers {
 }
 
 impl Servers {
-    pub(crate) fn start(store: Store) -> Self {
+    pub(crate) fn start(store: Store, variant: Option<Variant>) -> Self {
         let configure = |builder: RedisServerBuilder| {
             CONFIG.iter().fold(builder.clock(), |builder, (key, value)| builder.config(key, value))
         };
@@ -61,7 +61,7 @@ impl Servers {
                 Self::Cluster(builder.start())
             }
             Store::Postgres | Store::Pgbouncer | Store::PostgresSync | Store::PostgresAsync => {
-                Self::Postgres(Database::start(store))
+                Self::Postgres(Database::start(store, variant))
             }
         };
         servers.sentinels().iter().for_each(|sentinel| servers.configure_sentinel(sentinel));

@@ -5,7 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use fencelock_testkit::{PgBouncer, Postgres};
 
 use super::{PASSWORD, USER};
-use crate::{plan::Store, time::wait_for};
+use crate::{
+    plan::{Store, Variant},
+    time::wait_for,
+};
 
 /// The `application_name` of whichever server is the replica.
 const REPLICA: &str = "replica";
@@ -16,10 +19,11 @@ pub(crate) struct Database {
     pub(crate) servers: Vec<Postgres>,
     primary: AtomicUsize,
     is_synchronous: bool,
+    prepares: bool,
 }
 
 impl Database {
-    pub(super) fn start(store: Store) -> Self {
+    pub(super) fn start(store: Store, variant: Option<Variant>) -> Self {
         // Without `fsync`, a commit reaches the kernel, which is enough to survive SIGKILL. SCRAM
         // would take much of the machine, because each command logs in with a debug build.
         let primary = (Postgres::builder().clock())
@@ -34,8 +38,13 @@ impl Database {
             "CREATE ROLE {USER} LOGIN PASSWORD '{PASSWORD}'; GRANT CREATE ON SCHEMA public TO {USER};
              ALTER ROLE {USER} SET synchronous_commit = off"
         ));
+
+        let prepares = variant == Some(Variant::PreparedStatements);
+        let start_pooler =
+            if prepares { PgBouncer::start_keeping_statements } else { PgBouncer::start_with };
         let pooling = ["auth_type = md5", "auth_user = postgres", "server_round_robin = 1"];
-        let pooler = (store == Store::Pgbouncer).then(|| PgBouncer::start_with(&primary, &pooling));
+        let pooler = (store == Store::Pgbouncer).then(|| start_pooler(&primary, &pooling));
+
         let has_replica = matches!(store, Store::PostgresSync | Store::PostgresAsync);
         let replica = has_replica.then(|| primary.standby(REPLICA));
         let database = Self {
@@ -43,6 +52,7 @@ impl Database {
             servers: std::iter::once(primary).chain(replica).collect(),
             primary: AtomicUsize::new(0),
             is_synchronous: store == Store::PostgresSync,
+            prepares,
         };
         database.require_replica();
         database
@@ -57,7 +67,8 @@ impl Database {
 
     pub(super) fn url(&self) -> String {
         let hosts: Vec<_> = self.ports().iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        format!("postgres://{}/postgres?connect_timeout=2", hosts.join(","))
+        let option = if self.prepares { "&prepared_statements=true" } else { "" };
+        format!("postgres://{}/postgres?connect_timeout=2{option}", hosts.join(","))
     }
 
     pub(crate) fn primary(&self) -> &Postgres {

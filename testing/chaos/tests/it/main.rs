@@ -72,3 +72,9 @@ fn empty_selection_is_rejected() {
     campaign("--store sqlite --fault reshard", 2);
     campaign("--fault upgrade", 2);
 }
+
+#[test]
+#[ignore = "needs PgBouncer 1.21"]
+fn prepared_statements_survive_the_faults_of_a_pooler_needs_pgbouncer121() {
+    campaign("--store pgbouncer --fault crash,disconnect --variant prepared-statements", 0);
+}
