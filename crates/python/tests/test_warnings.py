@@ -12,7 +12,7 @@ import pytest
 
 import fencelock
 from fencelock import Client
-from servers import STORES
+from servers import STORES, Redis, redis_server
 from support import LIMIT, LONG_TTL, eventually, program, started
 
 
@@ -101,3 +101,20 @@ def test_tilde_in_a_path_warns_and_moves_no_store(
     assert not list(tmp_path.iterdir())
     with locks.lock("a"):
         assert fencelock.connect(f"sqlite:{tmp_path}/~/x.db").inspect("a")
+
+
+def test_loopback_primary_of_a_sentinel_on_another_host_warns_once(
+    server: Redis, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    monitor = f"sentinel monitor locks 127.0.0.1 {server.port} 1"
+    with redis_server(monitor, sentinel=True) as sentinel:
+        # The client takes 127.1 for a host name, which leads to 127.0.0.1.
+        for host in ["127.0.0.1", "127.1", "127.1"]:
+            url = f"redis+sentinel://{host}:{sentinel.port}/locks"
+            with fencelock.connect(url, request_timeout=LIMIT) as locks:
+                locks.lock(name).acquire().release()
+
+    eventually(lambda: "loopback address" in caplog.text)
+    [record] = [record for record in caplog.records if "loopback address" in record.getMessage()]
+    assert record.levelno == logging.WARNING
+    assert f"//127.1:{sentinel.port}/" in record.getMessage()

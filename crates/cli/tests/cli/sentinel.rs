@@ -98,3 +98,22 @@ fn password_file_reaches_a_nested_call_and_the_members_of_a_quorum() {
         assert_eq!(ended.code, 0, "{ended:?}");
     }
 }
+
+#[test]
+fn loopback_primary_warns_only_if_the_sentinel_has_another_address() {
+    let primary = RedisServer::start();
+    let sentinel = sentinel_of(&primary).start();
+    let run_at = |host: &str| {
+        let url = format!("redis+sentinel://{host}:{}/main?db=0", sentinel.port());
+        fixture(&url).run(["run", "job", "--", "true"])
+    };
+
+    // The client takes this for a host name, which leads to 127.0.0.1.
+    let remote = run_at("127.1");
+    let local = run_at("127.0.0.1");
+
+    assert_eq!(remote.code, 0, "{remote:?}");
+    remote.assert_one_line(&["warning", "loopback address", "sentinel monitor"]);
+    assert_eq!(local.code, 0, "{local:?}");
+    assert_eq!(local.stderr, "");
+}

@@ -63,10 +63,22 @@ fn tls_and_its_files_are_read_from_the_url() {
 
 #[test]
 fn only_loopback_and_unix_sockets_are_local() {
-    for local in ["redis://localhost", "redis://127.8.0.1", "redis://[::1]", "unix:///s"] {
+    for local in [
+        "redis://localhost",
+        "redis://127.8.0.1",
+        "redis://[::1]",
+        "redis://[::ffff:127.0.0.1]",
+        "redis://0.0.0.0",
+        "unix:///s",
+    ] {
         assert!(read(local).endpoint.is_local(), "{local}");
     }
-    for remote in ["redis://10.0.0.1", "redis://redis", "redis://localhost.example.com"] {
+    for remote in [
+        "redis://10.0.0.1",
+        "redis://[::ffff:10.0.0.1]",
+        "redis://redis",
+        "redis://localhost.example.com",
+    ] {
         assert!(!read(remote).endpoint.is_local(), "{remote}");
     }
 }

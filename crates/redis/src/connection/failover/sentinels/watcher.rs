@@ -11,7 +11,7 @@ use super::{
     promotion::Promotion,
     view::{Address, Phase},
 };
-use crate::{error::Failure, notice};
+use crate::{config::url::Endpoint, error::Failure, notice};
 
 /// The polling period while subscribed. It detects dead connections and new Sentinels.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -74,6 +74,8 @@ async fn watch(
     let mut discovered_at = rt::boottime_now();
     let mut is_due = false;
     loop {
+        // Warn before the report lets a caller proceed, because a command may exit right after.
+        warn_of_loopback(&url.endpoint, &report.primary, &shared.at);
         shared.update(|view| view.report(address, report.clone(), rt::boottime_now()));
 
         let period = if is_subscribed && report.phase == Phase::Stable { HEARTBEAT } else { POLL };
@@ -103,6 +105,14 @@ async fn watch(
                 is_due = false;
             }
         }
+    }
+}
+
+/// Warns if a Sentinel that may be on another host names a primary on this one.
+fn warn_of_loopback(sentinel: &Endpoint, (host, port): &Address, at: &str) {
+    let primary = Endpoint::Tcp(host.clone(), *port);
+    if primary.is_local() && !sentinel.is_local() {
+        notice::once(at, notice::LOOPBACK_PRIMARY);
     }
 }
 
