@@ -27,6 +27,9 @@ pub(crate) struct Failure {
     pub(crate) is_refusal: bool,
     /// Some server of the store replied, though not necessarily a primary.
     pub(crate) is_answered: bool,
+    /// A new connection got no reply from a server, so its address may be wrong. This affects only
+    /// the message.
+    pub(crate) is_unreached: bool,
     /// How to initialise the server, if its restart guard refused the request.
     pub(crate) init_advice: Option<Box<str>>,
     /// A permission is missing, but the server did not name it.
@@ -41,6 +44,12 @@ impl Failure {
         let all_unknown = answers.iter().all(|answer| *answer == Renewed::Unknown);
         let any_extended = answers.iter().any(|answer| matches!(answer, Renewed::Extended { .. }));
         all_unknown || (self.retire && !any_extended)
+    }
+
+    /// Completes the failure of a DNS lookup or an attempt to connect.
+    pub(crate) fn of_connecting(self) -> Self {
+        let is_unreached = self.kind == StoreErrorKind::Unavailable && !self.is_answered;
+        Self { is_unreached, ..self }
     }
 
     /// Completes the failure of a login that has sent `password`.
@@ -196,6 +205,7 @@ pub(crate) fn from_server(code: &str, text: &str, at: &str) -> Failure {
         is_too_soon: code == "LOADING",
         is_refusal: retire || wrapped("NOREPLICAS") || wrapped("MISCONF"),
         is_answered: true,
+        is_unreached: false,
         init_advice: None,
         permission_unknown,
     }
@@ -355,16 +365,20 @@ pub(crate) fn unwrap_login_error<'a>(code: &'a str, text: &'a str) -> (&'a str, 
     (code, text)
 }
 
+/// The end of the message for an unreachable server.
+pub(crate) const CHECK_THE_ADDRESS: &str = "; check the address and that the server is running";
+
 pub(crate) fn unreachable(at: &str, cause: &str) -> Failure {
     Failure {
         kind: StoreErrorKind::Unavailable,
         outcome: Outcome::NotDone,
-        message: format!("{at} can't be reached; check the address and that the server is running"),
+        message: format!("{at} can't be reached{CHECK_THE_ADDRESS}"),
         cause: cause.to_owned(),
         retire: false,
         is_too_soon: false,
         is_refusal: false,
         is_answered: false,
+        is_unreached: false,
         init_advice: None,
         permission_unknown: false,
     }
@@ -435,6 +449,7 @@ pub(crate) fn from_transport(broken: &Broken, at: &str) -> Failure {
         is_too_soon: false,
         is_refusal: false,
         is_answered: false,
+        is_unreached: false,
         init_advice: None,
         permission_unknown: false,
     }
@@ -451,6 +466,7 @@ pub(crate) fn decode_error(at: &str, what: &str) -> Failure {
         is_too_soon: false,
         is_refusal: false,
         is_answered: false,
+        is_unreached: false,
         init_advice: None,
         permission_unknown: false,
     }

@@ -54,6 +54,7 @@
 //   doctor, store
 //
 // The paths of `notice` and `eviction` are `tracing` targets that users filter on.
+mod announced;
 mod config;
 mod connection;
 mod dialects;

@@ -4,6 +4,7 @@
 mod support;
 
 mod acknowledge;
+mod announced;
 mod batching;
 mod cluster;
 mod credentials;

@@ -260,6 +260,7 @@ fn unusable(message: impl Into<Cow<'static, str>>) -> Failure {
         is_too_soon: false,
         is_refusal: false,
         is_answered: false,
+        is_unreached: false,
         init_advice: None,
         permission_unknown: false,
     }

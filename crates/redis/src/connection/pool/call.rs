@@ -351,13 +351,17 @@ impl<'a> Call<'a> {
         let recent = self.manager.backoff().recent_failure();
         let mut failure = match recent {
             Some(recent) if is_connecting => recent,
-            _ => Failure { message: timeout.to_string(), ..error::unreachable("", "") },
+            _ => Failure {
+                message: timeout.to_string(),
+                is_unreached: is_connecting && !progress.was_sent,
+                ..error::unreachable("", "")
+            },
         };
         // The running attempt may still succeed, so even an earlier denial is transient here.
         failure.kind = StoreErrorKind::Unavailable;
         failure.outcome = timeout.outcome();
 
-        let error = self.target.router.explain(failure).into();
+        let error = self.target.explain(failure).into();
         if self.target.has_just_started() { StoreError::pending(error) } else { error }
     }
 

@@ -183,6 +183,7 @@ fn no_eval(value: &Value, at: &str) -> Failure {
         is_too_soon: false,
         is_refusal: false,
         is_answered: false,
+        is_unreached: false,
         init_advice: None,
         permission_unknown: false,
     }

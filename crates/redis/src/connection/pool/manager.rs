@@ -156,7 +156,7 @@ impl ConnectionManager {
         callers: &rt::sync::watch::Sender<Option<Dialled>>,
     ) {
         self.settle(&dialled);
-        let explained = dialled.map_err(|failure| target.router.explain(failure));
+        let explained = dialled.map_err(|failure| target.explain(failure));
         // All callers may have been cancelled.
         let _ = callers.send(Some(explained));
     }

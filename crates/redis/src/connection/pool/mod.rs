@@ -41,6 +41,7 @@ use super::{
     transport::dns,
 };
 use crate::{
+    announced::Announced,
     config::url::RedisUrl,
     error::{self, Broken, Failure},
     protocol::request::Request,
@@ -66,12 +67,16 @@ impl Pool {
         guard: Option<RestartGuard>,
         needs: &Needs,
     ) -> Result<Self, StoreError> {
-        Self::to(url, Role::Standalone, guard, needs)
+        Self::to(url, Role::Standalone, guard, needs, None)
     }
 
-    /// Creates the connections to one cluster node.
-    pub(crate) fn for_cluster_node(url: &RedisUrl, needs: &Needs) -> Result<Self, StoreError> {
-        Self::to(url, Role::ClusterNode, None, needs)
+    /// Creates the connections to one cluster node. `announced` is `None` for a seed.
+    pub(crate) fn for_cluster_node(
+        url: &RedisUrl,
+        needs: &Needs,
+        announced: Option<Announced>,
+    ) -> Result<Self, StoreError> {
+        Self::to(url, Role::ClusterNode, None, needs, announced)
     }
 
     fn to(
@@ -79,9 +84,10 @@ impl Pool {
         role: Role,
         guard: Option<RestartGuard>,
         needs: &Needs,
+        announced: Option<Announced>,
     ) -> Result<Self, StoreError> {
         let server = Server::new(url, role, needs)?;
-        let target = Arc::new(Target::new(server, guard));
+        let target = Arc::new(Target::new(server, guard, announced));
         Ok(Self { managers: Mutex::default(), target, closed: AtomicBool::new(false) })
     }
 

@@ -12,6 +12,7 @@ use fencelock_store::{
 };
 
 use crate::{
+    announced::Announced,
     config::url::Endpoint,
     connection::{
         failover::{Demoted, Router},
@@ -30,6 +31,8 @@ pub(super) struct Target {
     dialled: Mutex<Endpoint>,
     /// The restart guard, if one is configured.
     pub(super) guard: Option<RestartGuard>,
+    /// Set if the address in the server's URL was announced, and is not the user's.
+    announced: Option<Announced>,
 }
 
 impl Target {
@@ -38,10 +41,14 @@ impl Target {
     /// attempt continues, because the server may merely be slow.
     const SECOND_ATTEMPT_AFTER: Duration = Duration::from_secs(1);
 
-    pub(super) fn new(server: Server, guard: Option<RestartGuard>) -> Self {
+    pub(super) fn new(
+        server: Server,
+        guard: Option<RestartGuard>,
+        announced: Option<Announced>,
+    ) -> Self {
         let router = Arc::new(Router::new(&server.url));
         let dialled = Mutex::new(server.url.endpoint.clone());
-        Self { server, router, dialled, guard }
+        Self { server, router, dialled, guard, announced }
     }
 
     /// Opens a session with the server that the router chooses, and verifies the server's role.
@@ -116,6 +123,16 @@ impl Target {
         self.dialled.lock().ignore_poison()
     }
 
+    /// Adds where the address came from, or what the Sentinels report, to a failure to connect.
+    pub(super) fn explain(&self, failure: Failure) -> Failure {
+        match self.announced {
+            Some(announced) if failure.is_unreached => {
+                Failure { message: announced.explain(&failure.message), ..failure }
+            }
+            _ => self.router.explain(failure),
+        }
+    }
+
     /// Explains a timeout if the server's address or the credentials are still unknown.
     pub(super) fn missing_prerequisite(&self) -> Option<StoreError> {
         let dialled = self.dialled().clone();
@@ -125,21 +142,29 @@ impl Target {
         if let Some((host, is_starting)) = dns::unresolved(&dialled, &self.server.url.network)
             && !has_sentinel
         {
-            let error = self.no_result_yet(&format!("the DNS lookup of {host}"));
+            let mut message = self.no_result_yet(&format!("the DNS lookup of {host}"));
+            // Only the Sentinels lead to an endpoint other than that of the server's URL.
+            let is_from_sentinels = dialled != self.server.url.endpoint;
+            let announced =
+                if is_from_sentinels { Some(Announced::Primary) } else { self.announced };
+            if let Some(announced) = announced {
+                message = announced.explain(&message);
+            }
+
+            let error = StoreError::unavailable(message);
             return Some(if is_starting { error.pending() } else { error });
         }
 
         let provider = self.server.url.provider.as_ref()?;
         if provider.lookup().is_starting() {
-            return Some(self.no_result_yet("the credentials provider").pending());
+            let message = self.no_result_yet("the credentials provider");
+            return Some(StoreError::unavailable(message).pending());
         }
         None
     }
 
-    fn no_result_yet(&self, step: &str) -> StoreError {
-        let message =
-            format!("{} could not be reached in time: {step} has no result yet", self.server.at);
-        StoreError::unavailable(message)
+    fn no_result_yet(&self, step: &str) -> String {
+        format!("{} could not be reached in time: {step} has no result yet", self.server.at)
     }
 
     /// Returns whether a slow first DNS lookup or credentials fetch has only just ended.

@@ -53,7 +53,8 @@ pub(crate) async fn connect(
     within: Duration,
     at: &str,
 ) -> Result<Opened, Failure> {
-    let resolved = dns::resolve(endpoint, &url.network, at).await?;
+    let resolved =
+        dns::resolve(endpoint, &url.network, at).await.map_err(Failure::of_connecting)?;
 
     let no_credentials = |cause: String| Failure {
         message: format!("cannot get the credentials for {at}"),
@@ -78,7 +79,7 @@ pub(crate) async fn connect(
                 let took = rt::boottime_now().saturating_since(start);
                 return Ok(Opened { stream, greeting, resolved, refresh_at, took });
             }
-            Err(failure) => failure,
+            Err(failure) => failure.of_connecting(),
         };
 
         // The credentials may have been rotated since they were fetched.

@@ -34,7 +34,7 @@ impl Probe {
         let opening = Box::pin(handshake::connect(url, &url.endpoint, queries, limit, &at));
         let time_left = by.saturating_since(rt::boottime_now());
         let Some(opened) = rt::timeout(time_left, opening).await else {
-            return Err(error::unreachable(&at, "timed out"));
+            return Err(error::unreachable(&at, "timed out").of_connecting());
         };
 
         let handshake::Opened { stream, .. } = opened?;

@@ -149,7 +149,8 @@ impl Cluster {
         clock: &Clock,
         by: Moment,
     ) -> Result<Response, StoreError> {
-        let mut error = match self.follow_redirects(request, clock, by).await {
+        let mut attempt = Attempt::default();
+        let mut error = match self.follow_redirects(request, &mut attempt, clock, by).await {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
@@ -165,12 +166,13 @@ impl Cluster {
         }
 
         // A node supplied the map, so at least part of the cluster is reachable.
-        Err(error.partial())
+        Err(attempt.explain(error).partial())
     }
 
     async fn follow_redirects(
         &self,
         request: &mut Request,
+        attempt: &mut Attempt,
         clock: &Clock,
         by: Moment,
     ) -> Result<Response, StoreError> {
@@ -182,9 +184,8 @@ impl Cluster {
         // A replica in a cluster redirects every request that has a key.
         request.skip_role_check();
 
-        let mut attempt = Attempt::default();
         loop {
-            let step = self.shared.step(request, &mut attempt, clock, by).await;
+            let step = self.shared.step(request, attempt, clock, by).await;
             // This copy was not sent, but an earlier one may have executed.
             let (node, result) = step.map_err(|error| attempt.overdue(error, self.at()))?;
             let failure = match result {
@@ -216,6 +217,9 @@ impl Cluster {
                     return Err(failure.into());
                 }
                 attempt.uncertain = true;
+            }
+            if failure.is_unreached && self.shared.nodes.is_announced(&node.address) {
+                attempt.unreached = Some(failure.message.clone());
             }
 
             tracing::debug!(store = self.at(), asked = %node.address, ?redirect, "rerouting the request");
@@ -376,6 +380,8 @@ struct Attempt {
     /// The target of an `ASK` redirection, valid for one send.
     asking: Option<Address>,
     hops: u32,
+    /// The message of the last failure to reach an announced address.
+    unreached: Option<String>,
 }
 
 impl Attempt {
@@ -407,6 +413,22 @@ impl Attempt {
     /// Marks the final failure as unknown if an earlier copy may have executed.
     fn end(&self, failure: Failure) -> Failure {
         if self.uncertain { Failure { outcome: Outcome::Unknown, ..failure } } else { failure }
+    }
+
+    /// Adds an unreachable announced address to the final error, because the deadline can also pass
+    /// during a pause, or at the node that redirects to that address.
+    fn explain(&self, error: StoreError) -> StoreError {
+        let Some(unreached) = &self.unreached else { return error };
+
+        // A new error would lose these marks, on which waiting depends.
+        let is_marked = error.is_pending() || error.is_refusal() || error.is_login_rejected();
+        let is_outage = error.kind() == StoreErrorKind::Unavailable;
+        if is_marked || !is_outage || error.message().contains(unreached) {
+            return error;
+        }
+
+        let message = format!("{} (an earlier try failed: {unreached})", error.message());
+        StoreError::new(error.kind(), error.outcome(), message).with_source_of(error)
     }
 
     /// Like [`Self::end`], for a timeout or the lack of a node to try.

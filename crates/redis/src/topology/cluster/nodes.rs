@@ -10,6 +10,7 @@ use fencelock_store::{StoreError, rt::IgnorePoison};
 
 use super::{map::SlotMap, membership::Membership};
 use crate::{
+    announced::Announced,
     config::{
         tls::Aliases,
         url::{Endpoint, RedisUrl},
@@ -80,10 +81,18 @@ impl Nodes {
             return Err(error::closed(&self.url.to_string()).into());
         }
 
-        let connections = Pool::for_cluster_node(&self.url(address), &self.needs_at(address))?;
+        let announced = self.is_announced(address).then_some(Announced::ClusterNode);
+        let connections =
+            Pool::for_cluster_node(&self.url(address), &self.needs_at(address), announced)?;
+
         let node = Arc::new(Node { address: Arc::clone(address), connections });
         known.nodes.insert(Arc::clone(address), Arc::clone(&node));
         Ok(node)
+    }
+
+    /// Returns whether an address came from the cluster, and not from the URL.
+    pub(super) fn is_announced(&self, address: &Address) -> bool {
+        !self.seeds.contains(address)
     }
 
     /// Returns what a connection needs, which includes membership unless the address is a seed.

@@ -35,6 +35,7 @@ use fencelock_store::{
 use self::view::View;
 use super::router::Router;
 use crate::{
+    announced::Announced,
     config::url::{Endpoint, RedisUrl, Service},
     error::{self, Failure},
 };
@@ -171,6 +172,9 @@ impl Sentinels {
 
         let is_outage = failure.kind == StoreErrorKind::Unavailable;
         let message = match &view.primary {
+            Some((host, port)) if !view.is_promoting && failure.is_unreached => {
+                Announced::Primary.explain_address(&failure.message, &format!("{host}:{port}"))
+            }
             Some((host, port)) if !view.is_promoting => {
                 format!("{} (the Sentinels name {host}:{port} as the primary)", failure.message)
             }
