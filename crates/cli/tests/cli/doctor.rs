@@ -1,6 +1,7 @@
 //! `doctor` against sound and deliberately broken deployments.
 
 mod advice;
+mod announced;
 mod other_servers;
 mod read_only;
 mod replicas;

@@ -47,14 +47,14 @@ async fn members(setup: &Setup<'_>, cluster: &Cluster) -> Result<Members, StoreE
         primaries: layout.primaries.into_iter().map(|(url, slot)| (url, Some(slot))).collect(),
         replicas: layout.replicas,
         assigned_slots: Some(layout.assigned_slots),
-        checks: Vec::new(),
+        ..Members::default()
     })
 }
 
 /// Returns the seed if it supplies a slot map, or else the reason why it does not.
 async fn query(setup: &Setup<'_>, (host, port): &(String, u16)) -> Result<Server, Check> {
     let url = RedisUrl { endpoint: Endpoint::Tcp(host.clone(), *port), ..setup.url.clone() };
-    let seed = Server::connect(&url, setup.by).await?;
+    let seed = Server::connect(&url, None, setup.by).await?;
     let Err(error) = seed.probe.call(&["CLUSTER", "SLOTS"]).await else { return Ok(seed) };
 
     let scheme = setup.scheme();

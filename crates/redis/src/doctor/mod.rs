@@ -6,6 +6,7 @@ mod cluster;
 mod credentials;
 mod durability;
 mod health;
+mod identity;
 mod keys;
 mod sentinel;
 mod server;
@@ -14,8 +15,9 @@ use fencelock_core::Moment;
 use fencelock_store::doctor::{Check, DiagnoseRequest, Diagnosis, Status};
 use futures_util::future::{join, join_all};
 
-use self::server::Server;
+use self::{identity::Monitored, server::Server};
 use crate::{
+    announced::Announced,
     config::url::{Acknowledge, Endpoint, RedisUrl},
     dialects::Dialect,
     executor::Executor,
@@ -42,6 +44,8 @@ struct Members {
     replicas: Vec<RedisUrl>,
     /// How many of a cluster's slots have a primary.
     assigned_slots: Option<usize>,
+    /// What each Sentinel knows about the primary's identity.
+    monitored: Vec<Monitored>,
     checks: Vec<Check>,
 }
 
@@ -55,11 +59,14 @@ impl Setup<'_> {
             _ => Members { primaries: vec![(self.url.clone(), None)], ..Members::default() },
         };
 
-        let (primary_results, replica_results) = join(
-            join_all(members.primaries.iter().map(|(url, slot)| self.connect(url, *slot))),
-            join_all(members.replicas.iter().map(|url| self.connect(url, None))),
-        )
-        .await;
+        let to_primaries = members
+            .primaries
+            .iter()
+            .map(|(url, slot)| self.connect(url, *slot, Announced::Primary));
+        let to_replicas =
+            members.replicas.iter().map(|url| self.connect(url, None, Announced::Replica));
+        let (primary_results, replica_results) =
+            join(join_all(to_primaries), join_all(to_replicas)).await;
 
         let mut checks = keys::stray_characters(self);
         checks.extend(members.checks);
@@ -71,6 +78,9 @@ impl Setup<'_> {
 
         if let (Some(assigned), Some(node)) = (members.assigned_slots, primaries.first()) {
             checks.push(cluster::slots(assigned, node));
+        }
+        if let Some(primary) = primaries.first() {
+            checks.extend(identity::check(primary, &members.monitored));
         }
         let primary_checks = primaries.iter().map(|primary| self.primary(primary));
         checks.extend(join_all(primary_checks).await.concat());
@@ -145,9 +155,24 @@ impl Setup<'_> {
         ]
     }
 
-    /// Connects to a data server, which serves `slot` if it is a cluster's primary.
-    async fn connect(&self, url: &RedisUrl, slot: Option<u16>) -> Result<Server, Check> {
-        let mut server = Server::connect(url, self.by).await?;
+    /// Connects to a data server, which serves `slot` if it is a cluster's primary. `role` applies if
+    /// the Sentinels name the server.
+    async fn connect(
+        &self,
+        url: &RedisUrl,
+        slot: Option<u16>,
+        role: Announced,
+    ) -> Result<Server, Check> {
+        let announced = match (&self.url.endpoint, &url.endpoint) {
+            (Endpoint::Sentinels(_), _) => Some(role),
+            (Endpoint::Cluster(seeds), Endpoint::Tcp(host, port)) => {
+                let is_seed = seeds.contains(&(host.clone(), *port));
+                (!is_seed).then_some(Announced::ClusterNode)
+            }
+            _ => None,
+        };
+
+        let mut server = Server::connect(url, announced, self.by).await?;
         let tag = slot.map(|slot| format!("{{{}}}", tag_of(slot))).unwrap_or_default();
         server.test_scripts(self.scratch_key() + &tag).await;
         Ok(server)

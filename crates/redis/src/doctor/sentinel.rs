@@ -9,14 +9,16 @@ use redis::Value;
 use super::{
     Members, Setup,
     advice::{Advice, quoted},
+    identity::Monitored,
     server::{Server, field, text},
 };
 use crate::{
+    announced::Announced,
     config::url::{Acknowledge, Endpoint, RedisUrl, Service},
     protocol::reply,
 };
 
-const NAME: &str = "sentinel";
+pub(super) const NAME: &str = "sentinel";
 const FAILOVER: &str = "failover";
 /// Limits the connections to Sentinels that the URL omits.
 const PEERS_MAX: usize = 32;
@@ -47,6 +49,11 @@ pub(super) async fn discover(setup: &Setup<'_>, service: &Service) -> Members {
         return members;
     };
     members.checks.push(agreement(service, leading, &votes));
+
+    // Sentinels on different hosts can mean different servers by one address, so ask them all.
+    let queries =
+        votes.iter().map(|vote| Monitored::query(&vote.sentinel, service, &leading.primary));
+    members.monitored = join_all(queries).await.into_iter().flatten().collect();
 
     let failovers = votes.iter().map(|vote| failover(&vote.sentinel, service));
     members.checks.extend(join_all(failovers).await);
@@ -114,7 +121,7 @@ async fn instances(sentinel: &Server, kind: &str, service: &Service) -> Result<V
     Ok(reply::list(&reply).unwrap_or_default().to_vec())
 }
 
-fn address(instance: &Value) -> Option<(String, u16)> {
+pub(super) fn address(instance: &Value) -> Option<(String, u16)> {
     let host = field(instance, "ip")?;
     let port = field(instance, "port")?.parse().ok()?;
     Some((host.to_owned(), port))
@@ -215,7 +222,10 @@ async fn promotion(
 }
 
 async fn vote(setup: &Setup<'_>, service: &Service, at: &(String, u16)) -> Result<Vote, Check> {
-    let sentinel = Server::connect(&service.url(setup.url, at), setup.by).await?;
+    let is_in_url = service.sentinels.contains(at);
+    let announced = (!is_in_url).then_some(Announced::Sentinel);
+    let sentinel = Server::connect(&service.url(setup.url, at), announced, setup.by).await?;
+
     if let Some(mode @ ("standalone" | "cluster")) = sentinel.mode() {
         let address = &sentinel.address;
         let suffix = if mode == "cluster" { "+cluster" } else { "" };

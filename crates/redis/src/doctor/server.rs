@@ -9,8 +9,10 @@ use redis::Value;
 
 use super::advice::{Advice, Storage};
 use crate::{
+    announced::Announced,
     config::url::{Endpoint, RedisUrl, secrets::shown_socket},
     connection::{Probe, ServerInfo},
+    error::Failure,
     protocol::reply,
 };
 
@@ -45,18 +47,16 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) async fn connect(url: &RedisUrl, by: Moment) -> Result<Self, Check> {
+    /// Connects and reads the state. `announced` is `None` for an address in the user's URL.
+    pub(super) async fn connect(
+        url: &RedisUrl,
+        announced: Option<Announced>,
+        by: Moment,
+    ) -> Result<Self, Check> {
         let address = address(url);
         let advice = Advice::new(url);
-        let probe = Probe::open(url, by).await.map_err(|failure| {
-            let fix = advice.reconnect(&failure);
-            let detail = if failure.cause.is_empty() {
-                failure.message
-            } else {
-                format!("{} ({})", failure.message, failure.cause)
-            };
-            Check::fail(Check::CONNECTION, detail, fix)
-        })?;
+        let opened = Probe::open(url, by).await;
+        let probe = opened.map_err(|failure| failed_connection(&failure, announced, &advice))?;
 
         let info = async {
             let sent = rt::wall_now();
@@ -212,6 +212,21 @@ impl Server {
             }
         }
     }
+}
+
+fn failed_connection(failure: &Failure, announced: Option<Announced>, advice: &Advice) -> Check {
+    let (mut detail, fix) = match announced {
+        Some(announced) if failure.is_unreached => {
+            let fix = format!("{}, then try: {}", announced.remedy(), advice.command("PING"));
+            (announced.explain(&failure.message), fix)
+        }
+        _ => (failure.message.clone(), advice.reconnect(failure)),
+    };
+
+    if !failure.cause.is_empty() {
+        detail += &format!(" ({})", failure.cause);
+    }
+    Check::fail(Check::CONNECTION, detail, fix)
 }
 
 pub(super) fn address(url: &RedisUrl) -> String {
