@@ -82,8 +82,8 @@ def must_not_run(held: Guard) -> None:
 
 
 @contextmanager
-def first_grant_is_old(seconds: float) -> Iterator[None]:
-    """Adds to the age of the first guard that is asked for it."""
+def first_grant_is_old(seconds: float) -> Iterator[list[Guard]]:
+    """Adds to the age of the first guard that is asked for it, which begins the yielded list."""
     real_age = Guard._age
     guards: list[Guard] = []
 
@@ -93,7 +93,7 @@ def first_grant_is_old(seconds: float) -> Iterator[None]:
         return real_age.__get__(held) + added
 
     with mock.patch.object(Guard, "_age", property(age)):
-        yield
+        yield guards
 
 
 def check_late_batch(locks: Client, name: str, kinds: list[str]) -> None:
@@ -118,11 +118,17 @@ def check_late_batch(locks: Client, name: str, kinds: list[str]) -> None:
     assert min(validities) > MAX_HOLD / 2
 
 
+def test_late_batch_gets_new_grants(store: TestStore) -> None:
+    check_late_batch(store.client(), "job", list(KINDS))
+
+
+@pytest.mark.needs_extended
 @pytest.mark.parametrize("url", STORES, indirect=True)
-def test_late_batch_on_free_names_gets_new_grants(locks: Client, name: str) -> None:
+def test_late_batch_on_each_store_gets_new_grants(locks: Client, name: str) -> None:
     check_late_batch(locks, name, list(KINDS))
 
 
+@pytest.mark.needs_extended
 def test_late_batch_on_a_quorum_gets_new_grants(name: str) -> None:
     with ExitStack() as stack:
         urls = [f"{stack.enter_context(redis_server()).url}?socket_timeout=5" for _ in range(3)]
@@ -160,6 +166,7 @@ def test_late_call_runs_nothing_if_another_caller_wants_its_lock(store: TestStor
         assert "nothing ran" in str(error)
 
 
+@pytest.mark.needs_extended
 def test_time_for_which_the_loop_was_blocked_counts(store: TestStore) -> None:
     lock = store.client().lock("job", ttl=2 * MAX_HOLD, max_hold=MAX_HOLD)
 
@@ -245,6 +252,7 @@ def test_call_without_limits_waits_for_its_thread(store: TestStore, via: Callabl
         assert asyncio.run(main()) == "ran"
 
 
+@pytest.mark.needs_extended
 def test_wait_for_a_thread_does_not_count_against_the_first_step(store: TestStore) -> None:
     # Without a report, renewal pauses after 4 s, and this lock is lost after 6 to 8 s.
     lock = store.client().lock("job", ttl=4, progress_within=4)
@@ -263,6 +271,7 @@ def test_wait_for_a_thread_does_not_count_against_the_first_step(store: TestStor
     assert not asyncio.run(main())
 
 
+@pytest.mark.needs_extended
 def test_renewal_continues_during_the_wait_for_a_thread(store: TestStore) -> None:
     locks = store.client()
     # Without a report, this lock is never renewed.
@@ -304,6 +313,25 @@ def test_late_call_does_not_replace_a_lost_lock(store: TestStore, job: Lock, via
         asyncio.run(main())
 
     assert kept.value.reason != "max_hold"
+
+
+def test_late_call_does_not_replace_a_revoked_lock(store: TestStore, job: Lock) -> None:
+    async def main(guards: list[Guard]) -> None:
+        executor = HeldExecutor()
+        call = await executor.queue(job, must_not_run, None)
+        store.revoke("job")
+        assert await guards[0].wait_revoked_async(LIMIT)
+
+        executor.free()
+        await call
+
+    with (
+        first_grant_is_old(LONG_TTL * 0.6) as guards,
+        pytest.raises(fencelock.Lost, match="nothing ran"),
+    ):
+        asyncio.run(main(guards))
+
+    eventually(lambda: is_free(store))
 
 
 @with_each_via
@@ -366,6 +394,7 @@ def test_cancellation_during_the_second_acquire_runs_nothing_and_keeps_no_lock(
     assert not begun
 
 
+@pytest.mark.needs_extended
 @with_each_via
 def test_second_acquire_may_outlast_the_first_max_hold(
     job: Lock, second_acquire: SlowSecondAcquire, via: Callable
@@ -409,6 +438,7 @@ def test_cancelled_caller_follows_the_second_grant(
         asyncio.run(main())
 
 
+@pytest.mark.needs_extended
 @with_each_via
 def test_max_hold_frees_the_cancelled_caller_of_work_that_released_early(
     store: TestStore, caplog: pytest.LogCaptureFixture, via: Callable

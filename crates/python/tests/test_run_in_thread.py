@@ -5,7 +5,8 @@ import contextlib
 import contextvars
 import functools
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+import types
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
@@ -15,7 +16,7 @@ import fencelock
 from fencelock import Client, Guard, Lock
 from fencelock.testing import TestStore
 from servers import STORES
-from support import LIMIT, LONG_TTL, eventually
+from support import LIMIT, LONG_TTL, eventually, eventually_async
 
 KINDS = {
     "mutex": lambda locks, name: locks.lock(name),
@@ -100,6 +101,39 @@ def test_context_comes_back_if_via_returns_it(job: Lock, via: Callable, expected
         return database.get()
 
     assert asyncio.run(view()) == expected
+
+
+def test_default_executor_leaves_the_callers_context_alone(job: Lock) -> None:
+    # Another task can share that context, and change it while the work runs.
+    setting = contextvars.ContextVar("setting")
+    context = contextvars.Context()
+    context.run(setting.set, "old")
+    has_begun = threading.Event()
+    has_changed = threading.Event()
+
+    def work(held: Guard) -> None:
+        has_begun.set()
+        assert has_changed.wait(LIMIT)
+
+    @types.coroutine
+    def in_context(call: Coroutine) -> Generator:
+        with contextlib.suppress(StopIteration):
+            while True:
+                yield context.run(call.send, None)
+
+    async def change() -> None:
+        await eventually_async(has_begun.is_set)
+        context.run(setting.set, "new")
+        has_changed.set()
+
+    async def main() -> None:
+        changing = asyncio.create_task(change())
+        await in_context(job.run_in_thread(work))
+        await changing
+
+    asyncio.run(main())
+
+    assert context[setting] == "new"
 
 
 def test_via_chooses_the_thread(job: Lock) -> None:

@@ -37,7 +37,7 @@ class QueuedGrant:
         self._options = options
         self._has_thread = False
 
-    async def wait_for_thread(self, submission: asyncio.Task[Any]) -> str | None:
+    async def wait_for_thread(self, submission: asyncio.Future[Any]) -> str | None:
         """Waits until a thread has the call or `submission` ends, for as long as the lock allows.
 
         Returns the reason of the limit that ended the wait, if one did. Without a limit, it returns
@@ -54,19 +54,22 @@ class QueuedGrant:
                 return limit.reason
 
             if progress_within is not None:
-                # If renewal paused, the work could begin when it is too late to resume it.
+                # Without reports, the work could begin when it is too late to resume renewal.
                 with contextlib.suppress(Lost):  # The thread reports a loss.
                     self.held.report_progress()
-                pause = min(pause, progress_within / 2)
+
+                # Renewal may pause in between, but resumes with over a third of the TTL left.
+                report_interval = max(progress_within / 2, self._options.ttl / 4)
+                pause = min(pause, report_interval)
 
             await asyncio.wait([submission], timeout=pause)
 
         return None
 
     def prepare_for_work(self) -> None:
-        """Leaves `held` with half of `max_hold` and all of `progress_within`, or raises an error.
+        """Reports progress, and replaces `held` if half of `max_hold` has gone.
 
-        The thread calls this, and may wait for the store here.
+        The thread calls this, and may wait for the store here. After an error, nothing may run.
         """
         self._has_thread = True
 
@@ -82,6 +85,10 @@ class QueuedGrant:
         max_hold = self._options.max_hold
         if max_hold is None or self.held._age <= max_hold / 2:
             return
+
+        # A new grant would hide a revocation from the work.
+        if self.held.is_revoked:
+            raise self.too_late("max_hold")
 
         # The attempt follows this client's release, so it cannot find the old grant in its way.
         # It must not wait, because waiters could take every thread from the holder.
@@ -99,7 +106,7 @@ class QueuedGrant:
         option = _OPTION_OF_REASON[reason]
         error = Lost(
             f"{self.held._key}: lost: the wait for a thread took too long for `{option}`, "
-            "so nothing ran; try again, or use more threads"
+            "so nothing ran; try again, and check for a full thread pool or a blocked event loop"
         )
         error.reason = reason
         return error
