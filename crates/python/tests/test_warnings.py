@@ -118,3 +118,31 @@ def test_loopback_primary_of_a_sentinel_on_another_host_warns_once(
     [record] = [record for record in caplog.records if "loopback address" in record.getMessage()]
     assert record.levelno == logging.WARNING
     assert f"//127.1:{sentinel.port}/" in record.getMessage()
+
+
+@pytest.mark.needs_extended
+def test_discovered_sentinel_with_another_address_does_not_warn(
+    server: Redis, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    settings = [
+        "sentinel resolve-hostnames yes",
+        "sentinel announce-hostnames yes",
+        f"sentinel monitor discovered 127.0.0.1 {server.port} 2",
+    ]
+
+    def has_polled(sentinel: Redis) -> bool:
+        """Returns whether a client has had time to read this Sentinel's first report."""
+        clients = sentinel.client.client_list()
+        return any(it["cmd"].startswith("sentinel|") and int(it["age"]) >= 2 for it in clients)
+
+    with (
+        redis_server(*settings, sentinel=True) as listed,
+        redis_server(*settings, "sentinel announce-ip 127.1", sentinel=True) as peer,
+    ):
+        url = f"redis+sentinel://127.0.0.1:{listed.port}/discovered"
+        with fencelock.connect(url, request_timeout=LIMIT) as locks:
+            locks.inspect(name)
+            eventually(lambda: has_polled(peer))
+            locks.inspect(name)  # This flushes the client's warnings.
+
+    assert "loopback address" not in caplog.text

@@ -50,7 +50,7 @@ pub(super) async fn discover(setup: &Setup<'_>, service: &Service) -> Members {
     };
     members.checks.push(agreement(service, leading, &votes));
 
-    // Sentinels on different hosts can mean different servers by one address, so ask them all.
+    // Sentinels on different hosts can mean different servers by one address, so ask each in the URL.
     let queries =
         votes.iter().map(|vote| Monitored::query(&vote.sentinel, service, &leading.primary));
     members.monitored = join_all(queries).await.into_iter().flatten().collect();

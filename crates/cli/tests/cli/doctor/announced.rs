@@ -89,7 +89,8 @@ fn other_server_at_the_address_of_the_primary_is_found() {
 }
 
 #[test]
-fn restart_that_sentinel_has_not_noticed_is_not_another_server() {
+#[ignore = "slow"]
+fn restart_that_sentinel_has_not_noticed_is_not_another_server_needs_extended() {
     let service = service(0);
     let (primary, sentinel) = (service.primary(), &service.sentinels()[0]);
     redis(sentinel, "SENTINEL DEBUG info-period 600000");
@@ -107,7 +108,8 @@ fn restart_that_sentinel_has_not_noticed_is_not_another_server() {
 }
 
 #[test]
-fn promoted_replica_is_not_another_server_while_the_failover_lasts() {
+#[ignore = "slow"]
+fn promoted_replica_is_not_another_server_while_the_failover_lasts_needs_extended() {
     let service = service(2);
     let sentinel = &service.sentinels()[0];
     let [_, promoted, stubborn] = service.servers() else { panic!("three servers") };
@@ -115,13 +117,18 @@ fn promoted_replica_is_not_another_server_while_the_failover_lasts() {
     redis(sentinel, "SENTINEL DEBUG slave-reconf-timeout 600000");
     redis(stubborn, "ACL SETUSER default -slaveof -replicaof");
     redis(stubborn, "CONFIG SET replica-priority 0");
+    // Sentinel promotes no replica whose last `INFO` is more than three periods old.
+    redis(sentinel, "SENTINEL DEBUG info-period 1000");
     wait_until_settled(promoted);
 
-    redis(sentinel, "SENTINEL FAILOVER fencelock");
+    eventually(LIMIT, "Sentinel accepts the failover", || {
+        sentinel.try_cli(&["SENTINEL", "FAILOVER", "fencelock"]).is_ok()
+    });
     eventually(LIMIT, "the promotion", || service.primary().port() == promoted.port());
     let ended = doctor(&service.url());
 
     assert_eq!(monitored(sentinel, "failover-state"), "reconf_slaves");
+    assert!(!checks_with(&ended, &format!(":{}", promoted.port())).is_empty(), "{ended:?}");
     assert_eq!(checks_with(&ended, "run ID"), Vec::<Value>::new());
 }
 
@@ -131,7 +138,6 @@ fn user_who_may_not_read_a_run_id_gets_no_finding_about_it() {
     let (primary, sentinel) = (service.primary(), &service.sentinels()[0]);
     redis(primary, "ACL SETUSER app on >p ~* &* +@all -info");
     redis(sentinel, "ACL SETUSER app on >p -@all +sentinel|get-master-addr-by-name");
-    wait_until_settled(primary);
 
     let without_info = doctor(&service.url().replace("://", "://app:p@"));
     let without_master = doctor(&format!("{}?sentinel_user=app&sentinel_pass=p", service.url()));

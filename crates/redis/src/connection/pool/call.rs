@@ -330,6 +330,7 @@ impl<'a> Call<'a> {
     /// Records a timeout on the connection and builds its error.
     pub(super) fn overdue(&self, now: Moment) -> StoreError {
         self.manager.note_failure();
+        let is_connected = self.manager.is_connected();
 
         let progress = self.progress();
         let is_connecting = progress.session.as_ref().is_none_or(|session| session.has_ended());
@@ -348,14 +349,14 @@ impl<'a> Call<'a> {
         } else {
             error::overdue(self.at(), progress.was_sent)
         };
+        // A call also lacks a session while it is queued, and after a server has refused it.
+        let is_unreached = is_connecting && !progress.was_sent && !is_connected;
         let recent = self.manager.backoff().recent_failure();
         let mut failure = match recent {
             Some(recent) if is_connecting => recent,
-            _ => Failure {
-                message: timeout.to_string(),
-                is_unreached: is_connecting && !progress.was_sent,
-                ..error::unreachable("", "")
-            },
+            _ => {
+                Failure { message: timeout.to_string(), is_unreached, ..error::unreachable("", "") }
+            }
         };
         // The running attempt may still succeed, so even an earlier denial is transient here.
         failure.kind = StoreErrorKind::Unavailable;

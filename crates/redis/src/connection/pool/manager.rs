@@ -62,6 +62,11 @@ impl ConnectionManager {
         live
     }
 
+    /// Returns whether a session is open. Unlike [`Self::live`], this changes nothing.
+    pub(super) fn is_connected(&self) -> bool {
+        self.slot().as_ref().is_some_and(|session| !session.has_ended())
+    }
+
     /// Returns whether a working session has ended, and nothing has failed since.
     pub(super) fn must_reconnect(&self) -> bool {
         self.live().is_none() && self.ended_healthy.load(Ordering::Relaxed)

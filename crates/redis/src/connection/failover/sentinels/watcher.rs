@@ -74,8 +74,12 @@ async fn watch(
     let mut discovered_at = rt::boottime_now();
     let mut is_due = false;
     loop {
-        // Warn before the report lets a caller proceed, because a command may exit right after.
-        warn_of_loopback(&url.endpoint, &report.primary, &shared.at);
+        // Warn before the report lets a caller proceed, because a command may exit right after. A
+        // discovered Sentinel's address proves nothing, because a local one can announce any.
+        let is_in_url = id.is_none();
+        if is_in_url {
+            warn_of_loopback(&url.endpoint, &report.primary, &shared.at);
+        }
         shared.update(|view| view.report(address, report.clone(), rt::boottime_now()));
 
         let period = if is_subscribed && report.phase == Phase::Stable { HEARTBEAT } else { POLL };
