@@ -229,8 +229,8 @@ impl Session {
                 target: "fencelock_postgres::pooler",
                 %store,
                 "the pooler does not keep track of prepared statements, so this client has stopped \
-                 using them; remove prepared_statements from the URL, or set PgBouncer's \
-                 max_prepared_statements"
+                 using them; remove prepared_statements from the URL, or use PgBouncer 1.22 or \
+                 newer with max_prepared_statements above zero"
             );
         }
     }
