@@ -17,6 +17,7 @@ import (
 
 	"cirello.io/pglock"
 	"github.com/bsm/redislock"
+	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 	"github.com/redis/rueidis/rueidislock"
@@ -59,11 +60,13 @@ func newRueidislock(url string) acquireFunc {
 }
 
 func newPglock(url string) acquireFunc {
-	db, err := sql.Open("postgres", url)
+	// pgx prepares each statement once. pglock's default driver, lib/pq, parses it for every call,
+	// in a round trip of its own, after which a pooler may give the client another backend.
+	db, err := sql.Open("pgx", url)
 	check(err)
 	db.SetMaxIdleConns(64)
 	// By default, each grant starts with a heartbeat, which costs another commit.
-	client, err := pglock.New(db, pglock.WithHeartbeatFrequency(0))
+	client, err := pglock.UnsafeNew(db, pglock.WithHeartbeatFrequency(0))
 	check(err)
 	check(client.TryCreateTable())
 	return func(_ context.Context, name string) func() {

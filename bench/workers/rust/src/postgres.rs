@@ -1,16 +1,22 @@
 //! The usual hand-written locks on PostgreSQL, with prepared statements and a connection per task.
 
-use std::{sync::Mutex, time::Duration};
+use std::{
+    sync::{
+        Mutex,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 
 use tokio::try_join;
-use tokio_postgres::{Client, NoTls, Statement};
+use tokio_postgres::{Client, NoTls, Statement, types::ToSql};
 
 use crate::{Lock, Result};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 const READ: &str = "SELECT * FROM leases WHERE name = $1 FOR UPDATE";
 
-/// A lock whose statements take the name, and return a row if they succeed.
+/// A lock whose statements take the name and perhaps an owner, and return a row if they succeed.
 pub struct SqlLock {
     url: String,
     acquire: &'static str,
@@ -22,6 +28,7 @@ pub struct SqlLock {
 
 pub struct Connection {
     client: Client,
+    owner: i64,
     acquire: Statement,
     release: Statement,
     read: Option<Statement>,
@@ -43,11 +50,11 @@ impl SqlLock {
     pub fn lease(url: &str) -> Self {
         Self {
             url: url.to_owned(),
-            acquire: "INSERT INTO leases VALUES ($1, pg_backend_pid(), now() + interval '30 s') \
+            acquire: "INSERT INTO leases VALUES ($1, $2, now() + interval '30 s') \
                 ON CONFLICT (name) DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at \
                 WHERE leases.expires_at < now() RETURNING name",
             release: "UPDATE leases SET expires_at = '-infinity' \
-                WHERE name = $1 AND owner = pg_backend_pid() RETURNING name",
+                WHERE name = $1 AND owner = $2 RETURNING name",
             reads_first: false,
             idle: Mutex::default(),
         }
@@ -67,17 +74,30 @@ impl SqlLock {
         let (acquire, release) =
             (client.prepare(self.acquire).await?, client.prepare(self.release).await?);
         let read = if self.reads_first { Some(client.prepare(READ).await?) } else { None };
-        Ok(Connection { client, acquire, release, read })
+        Ok(Connection { client, owner: new_owner(), acquire, release, read })
     }
+}
+
+/// Identifies a connection. Its backend's process ID cannot, because a pooler shares backends.
+fn new_owner() -> i64 {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+
+    let process = i64::from(std::process::id());
+    let connection = i64::from(NEXT.fetch_add(1, Ordering::Relaxed));
+    (process << 32) | connection
 }
 
 impl Connection {
     /// Returns whether the statement succeeded.
     async fn run(&self, statement: &Statement, name: &str) -> Result<bool> {
-        let (client, parameters) = (&self.client, [&name as _]);
-        let write = client.execute(statement, &parameters);
+        let client = &self.client;
+        let values: [&(dyn ToSql + Sync); 2] = [&name, &self.owner];
+        let parameters = |statement: &Statement| &values[..statement.params().len()];
+
+        let write = client.execute(statement, parameters(statement));
         let Some(read) = &self.read else { return Ok(write.await? > 0) };
-        try_join!(biased; client.batch_execute("BEGIN"), client.query(read, &parameters))?;
+
+        try_join!(biased; client.batch_execute("BEGIN"), client.query(read, parameters(read)))?;
         Ok(try_join!(biased; write, client.batch_execute("COMMIT"))?.0 > 0)
     }
 }
