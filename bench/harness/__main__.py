@@ -2,7 +2,6 @@
 
 import argparse
 import resource
-import shutil
 import signal
 import subprocess
 import sys
@@ -20,7 +19,7 @@ def time_out(*_: object) -> None:
     raise RuntimeError("the scenario did not finish within its time limit")
 
 
-def run(name: str, quick: bool) -> None:
+def run(name: str, *, quick: bool, write: bool) -> None:
     start = time.monotonic()
     print(f"\n## {name}\n", flush=True)
     signal.alarm(SCENARIOS[name].limit_seconds)
@@ -32,7 +31,7 @@ def run(name: str, quick: bool) -> None:
     headlines = map(row, section.headlines)
     duration = f"({time.monotonic() - start:.0f} s)"
     print(*section.tables, *headlines, duration, sep="\n\n", flush=True)
-    if not quick:
+    if write:
         page.publish(name, section)
 
 
@@ -41,13 +40,20 @@ def main() -> None:
     choices = ", ".join(SCENARIOS)
     parser.add_argument("names", nargs="*", metavar="SCENARIO", help=f"{choices} (default: all)")
     parser.add_argument("--quick", action="store_true", help="run one small round; write nothing")
+    parser.add_argument("--no-write", action="store_true", help="measure in full; write nothing")
     arguments = parser.parse_args()
+    write = not (arguments.quick or arguments.no_write)
     names = arguments.names or list(SCENARIOS)
     for name in names:
         if name not in SCENARIOS:
             parser.error(f"unknown scenario {name!r}; choose from {choices}")
-    if sys.platform != "linux" or not shutil.which("redis-server"):
-        sys.exit("bench/run needs Linux and redis-server")
+    if sys.platform != "linux":
+        sys.exit("bench/run needs Linux")
+
+    try:
+        print(f"{versions.describe_run()}, {versions.describe_fencelock()}", flush=True)
+    except RuntimeError as error:
+        sys.exit(f"bench/run: {error}")
 
     programs = sorted({program for name in names for program in SCENARIOS[name].programs})
     if subprocess.call([ROOT / "bench/build", *programs]):
@@ -62,11 +68,11 @@ def main() -> None:
     failed = []
     for name in names:
         try:
-            run(name, arguments.quick)
+            run(name, quick=arguments.quick, write=write)
         except Exception:  # noqa: BLE001 - One failure must not cost the other results.
             traceback.print_exc()
             failed.append(name)
-    if not arguments.names and not arguments.quick:
+    if write and not arguments.names:
         page.replace("setup", versions.describe_setup())
     if failed:
         sys.exit(f"bench/run: failed, and not updated: {' '.join(failed)}")

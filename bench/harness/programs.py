@@ -1,6 +1,10 @@
-"""The programs that bench/build produces, and the lock implementations in them."""
+"""The servers, the programs that bench/build produces, and the lock implementations in them."""
 
+import os
+import shutil
+import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,6 +24,30 @@ class Library(NamedTuple):
     label: str
     command: list[str]
     warm_up_seconds: float = 0.2
+
+
+@cache
+def redis_program() -> str:
+    """Finds the server that FENCELOCK_REDIS_SERVER names, or else the pinned Redis."""
+    chosen = os.environ.get("FENCELOCK_REDIS_SERVER")
+    if chosen:
+        path = shutil.which(chosen)
+        if not path:
+            raise RuntimeError(f"FENCELOCK_REDIS_SERVER names {chosen!r}, which is not a program")
+        return path
+
+    pinned = subprocess.run(
+        ROOT / "testing/servers", stdout=subprocess.PIPE, text=True, check=False
+    )
+    if pinned.returncode != 0:
+        raise RuntimeError("no pinned Redis; install micromamba, or set FENCELOCK_REDIS_SERVER")
+    return pinned.stdout.splitlines()[0]
+
+
+@cache
+def pgbouncer_program() -> str:
+    """Finds a PgBouncer that can keep prepared statements."""
+    return subprocess.check_output(ROOT / "testing/pgbouncer", text=True).strip()
 
 
 def postgres_program(name: str) -> str:

@@ -58,6 +58,11 @@ def headline(workload: str, results: Results, rate: str, *peers: str) -> list[st
     return [workload, number(median(own)), peer, summary(list(map(divide, own, other)))]
 
 
+def select(results: Results, *libraries: Library) -> Results:
+    """Returns the results of some libraries, in the given order."""
+    return {library.label: results[library.label] for library in libraries}
+
+
 def row(cells: Sequence[str]) -> str:
     return f"| {' | '.join(cells)} |"
 

@@ -2,7 +2,6 @@
 
 import os
 import pwd
-import shutil
 import signal
 import socket
 import subprocess
@@ -17,7 +16,7 @@ from urllib.parse import urlsplit
 from redis import Redis
 
 from . import relay
-from .programs import WORKER, Library, postgres_program
+from .programs import WORKER, Library, pgbouncer_program, postgres_program, redis_program
 
 
 class Store(NamedTuple):
@@ -88,12 +87,12 @@ class Testbed(ExitStack):
         log = Path(tempfile.mkdtemp(dir=self.folder), "log")
         log.touch()
         server = self._spawn(
-            ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+            [redis_program(), "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
             + ["--dir", str(log.parent), "--logfile", str(log), "--repl-diskless-sync-delay", "0"]
         )
         wait_until(lambda: server.poll() is not None or "Ready to accept" in log.read_text())
         if server.returncode is not None:
-            raise RuntimeError(f"redis-server did not start:\n{log.read_text()}")
+            raise RuntimeError(f"{redis_program()} did not start:\n{log.read_text()}")
         return Store(f"redis://127.0.0.1:{port}", server.pid)
 
     def postgres(self, flush_delay_us: int) -> Store:
@@ -126,10 +125,13 @@ class Testbed(ExitStack):
             f"[databases]\npostgres = host=127.0.0.1 port={server_port} user=postgres\n"
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n"
             "auth_type = any\npool_mode = transaction\n"
+            # These two are the defaults of version 1.24. Earlier ones keep no statements by default.
+            "default_pool_size = 20\nmax_prepared_statements = 200\n"
+            # Each task of a peer has its own connection.
+            "max_client_conn = 300\n"
         )
-        program = shutil.which("pgbouncer") or "/usr/sbin/pgbouncer"
         user = ["--user=nobody"] if os.geteuid() == 0 else []
-        pooler = self._spawn([program, "--quiet", *user, str(folder / "ini")])
+        pooler = self._spawn([pgbouncer_program(), "--quiet", *user, str(folder / "ini")])
         url = store.url.replace(f":{server_port}/", f":{port}/")
         wait_until_ready("pgbouncer", pooler, url)
         return Store(url, store.server_pid)

@@ -8,13 +8,19 @@ import time
 from importlib.metadata import version
 from pathlib import Path
 
-from .programs import CLI, ROOT, postgres_program
+from .programs import CLI, ROOT, pgbouncer_program, postgres_program, redis_program
 
 
 def describe_run() -> str:
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     cores = f"{len(os.sched_getaffinity(0))} {model[1] if model else platform.machine()} cores"
-    return f"{time.strftime('%Y-%m-%d')}, {cores}, Redis {reported('redis-server', '--version')}"
+    return f"{time.strftime('%Y-%m-%d')}, {cores}, {describe_redis()}"
+
+
+def describe_redis() -> str:
+    banner = subprocess.check_output([redis_program(), "--version"], text=True)
+    product = "Redis" if banner.startswith("Redis") else "Valkey"
+    return f"{product} {first_version(banner)}"
 
 
 def describe_fencelock() -> str:
@@ -50,8 +56,15 @@ def describe_node() -> str:
 
 def describe_postgres() -> str:
     server = reported(postgres_program("postgres"), "--version")
-    pglock = pinned("bench/workers/go/go.mod", "cirello.io/pglock")
-    return f"The server was PostgreSQL {server}, and pglock was version {pglock}."
+    pooler = reported(pgbouncer_program(), "--version")
+    return f"The server was PostgreSQL {server}, and the pooler was PgBouncer {pooler}."
+
+
+def describe_pglock() -> str:
+    module = "bench/workers/go/go.mod"
+    library = pinned(module, "cirello.io/pglock")
+    driver = pinned(module, "jackc/pgx/v5")
+    return f"pglock {library} ran with pgx {driver}."
 
 
 def reported(*command: str) -> str:

@@ -28,6 +28,7 @@ class Scenario(NamedTuple):
 
 
 ALL_WORKERS = ["rust", "go", "java"]
+POSTGRES_PROGRAMS = ["rust", "go", "pgbouncer"]
 
 SCENARIOS = {
     "latency": Scenario(uncontended.latency, ALL_WORKERS),
@@ -42,8 +43,10 @@ SCENARIOS = {
     "burst": Scenario(burst.burst, ["rust", "java", "node"], limit_seconds=1500),
     "holders": Scenario(growth.holders, ["rust"]),
     "waiters": Scenario(growth.waiters, ["rust", "cli"]),
-    "postgres": Scenario(postgres.postgres, ["rust", "go"], limit_seconds=400),
-    "postgres-names": Scenario(postgres_names.postgres_names, ["rust"]),
+    "postgres": Scenario(postgres.one_task, POSTGRES_PROGRAMS),
+    "postgres-load": Scenario(postgres.load, POSTGRES_PROGRAMS, limit_seconds=300),
+    "postgres-slow-disk": Scenario(postgres.slow_disk, POSTGRES_PROGRAMS, limit_seconds=300),
+    "postgres-names": Scenario(postgres_names.postgres_names, ["rust", "pgbouncer"]),
     "python": Scenario(python.python, ["python"]),
     "command": Scenario(costs.command, ["cli"]),
     "renewals": Scenario(costs.renewals, ["rust"]),

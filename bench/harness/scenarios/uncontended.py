@@ -4,7 +4,7 @@ from ..measure import CLIENT_CPU, CYCLE_TIME, CYCLES, SERVER_CPU, compare, warm_
 from ..page import Section
 from ..plots import bars
 from ..programs import FENCELOCK, MINIMAL_FENCED, PEERS, PLAIN, RAW, RSLOCK, rust
-from ..tables import add_ratio, headline, table
+from ..tables import add_ratio, headline, select, table
 from ..testbed import Testbed
 
 LIBRARIES = [FENCELOCK, PLAIN, RAW, MINIMAL_FENCED, *PEERS]
@@ -17,10 +17,16 @@ def latency(testbed: Testbed) -> Section:
     warm_up(testbed, groups, ["job"])
     results = compare(testbed, groups, ["job"], rounds=15, seconds=0.1)
     ratios = [add_ratio(results, CYCLE_TIME, other.label) for other in (RSLOCK, MINIMAL_FENCED)]
+
+    plain = select(results, PLAIN, RSLOCK)
+    headlines = [
+        headline("Redis, on one core", results, CYCLES, RSLOCK.label),
+        headline("Redis, on one core, `plain` dialect", plain, CYCLES, RSLOCK.label),
+    ]
     return Section(
         [table("One task", results, CYCLE_TIME, *ratios, CLIENT_CPU, SERVER_CPU)],
         bars({"One task on one core (lower is better)": results}, CYCLE_TIME),
-        [headline("Redis, on one core", results, CYCLES, RSLOCK.label)],
+        headlines,
     )
 
 
