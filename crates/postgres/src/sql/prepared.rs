@@ -9,7 +9,8 @@
 //!
 //! `prepared_statements=true` says that the pooler prepares a statement in each backend that needs
 //! it. That is not trusted, so the statements there are [checked](crate::table::preparable). After
-//! one has been lost or mixed up, the store never prepares again.
+//! one has been lost or mixed up, the store never uses a prepared statement again. It keeps its
+//! connection, because on a distant server a new one would outlast a request or a short lease.
 
 use std::{
     cell::{Cell, RefCell},
@@ -45,7 +46,7 @@ pub(crate) struct Prepared {
     by_text: RefCell<HashMap<String, Named>>,
     transactions: u32,
     /// Whether the latest transaction failed because a name did not lead to its statement.
-    has_lost_statement: Cell<bool>,
+    has_just_lost: Cell<bool>,
 }
 
 /// A prepared statement, with what ensures that its name still means the same.
@@ -55,12 +56,6 @@ enum Named {
     Direct(Statement),
     /// The statement checks this digest, which is its last parameter.
     Pooled(Statement, i64),
-}
-
-impl Prepared {
-    fn depends_on_process(&self) -> bool {
-        self.by_text.borrow().values().any(|named| matches!(named, Named::Direct(_)))
-    }
 }
 
 impl Session {
@@ -113,12 +108,20 @@ impl Session {
 
     /// Returns the only process in which the prepared statements may run, if there is one.
     pub(crate) fn prepared_in(&self) -> Option<i32> {
-        if self.prepared.depends_on_process() { self.connection.announced_pid } else { None }
+        if self.depends_on_process() { self.connection.announced_pid } else { None }
     }
 
-    /// Returns whether a transaction was rolled back because a name did not lead to its statement.
-    pub(crate) fn has_lost_statement(&self) -> bool {
-        self.prepared.has_lost_statement.get()
+    /// Returns whether a transaction has failed because a name did not lead to its statement.
+    ///
+    /// This happens at most once for a store, and holds until [`resume`](Self::resume).
+    pub(crate) fn has_just_lost_statement(&self) -> bool {
+        self.prepared.has_just_lost.get()
+    }
+
+    /// Continues after a lost statement, once its transaction has been rolled back.
+    pub(crate) fn resume(&self) {
+        self.prepared.has_just_lost.set(false);
+        self.committing.set(None);
     }
 
     /// Records the process that runs the current transaction.
@@ -138,7 +141,7 @@ impl Session {
         }
 
         self.settings.is_pooled.store(true, Relaxed);
-        if !self.prepared.depends_on_process() {
+        if !self.depends_on_process() {
             return Ok(());
         }
 
@@ -146,11 +149,20 @@ impl Session {
         Err(StoreError::unavailable(message).reachable().into())
     }
 
+    fn depends_on_process(&self) -> bool {
+        let is_direct = |named: &Named| matches!(named, Named::Direct(_));
+        !self.has_lost_statement() && self.prepared.by_text.borrow().values().any(is_direct)
+    }
+
+    fn has_lost_statement(&self) -> bool {
+        self.settings.has_lost_statement.load(Relaxed)
+    }
+
     fn should_prepare(&self) -> bool {
         let is_allowed = match self.settings.connector.config().preparing {
             Preparing::Never => false,
             Preparing::IfDirect => !self.settings.is_pooled(),
-            Preparing::Always => !self.settings.has_lost_statement.load(Relaxed),
+            Preparing::Always => !self.has_lost_statement(),
         };
         is_allowed && self.prepared.transactions >= WARM_UP_TRANSACTIONS
     }
@@ -162,7 +174,12 @@ impl Session {
         prepared: impl AsyncFnOnce(Statement, &Parameters<'_>) -> Result<T, Error>,
         unprepared: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        let named = self.prepared.by_text.borrow().get(sql.text()).cloned();
+        // After a loss they are kept unused, because closing each would take a turn in the pool.
+        let named = if self.has_lost_statement() {
+            None
+        } else {
+            self.prepared.by_text.borrow().get(sql.text()).cloned()
+        };
         let is_checked = matches!(named, Some(Named::Pooled(..)));
 
         let result = match named {
@@ -213,11 +230,11 @@ impl Session {
         // end the connection, and so say nothing about the statement or its outcome.
         let is_wrong_digest = is_checked && rejects_parameter(error);
         let is_lost = (is_wrong_name || is_wrong_digest) && is_from_backend(error);
-        if !is_lost {
+        if !is_lost || self.has_lost_statement() {
             return;
         }
 
-        self.prepared.has_lost_statement.set(true);
+        self.prepared.has_just_lost.set(true);
         self.settings.has_lost_statement.store(true, Relaxed);
 
         let store = self.settings.connector.config();

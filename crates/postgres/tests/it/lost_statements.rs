@@ -163,8 +163,13 @@ async fn check(statement: Statement, fault: Fault) {
     let victim = Victim::start().await;
     victim.move_to_another_backend(statement, fault);
     let before = victim.server.log().len();
+    let logins = || victim.pooler.log().matches("login attempt").count();
+    let earlier_logins = logins();
 
     victim.check_request(statement).await;
+
+    // On a distant server, a new connection would take longer than the request may.
+    assert_eq!(logins(), earlier_logins);
 
     let log = &victim.server.log()[before..];
     let first_error = log.lines().find(|line| line.contains("ERROR"));
