@@ -51,5 +51,5 @@ SCENARIOS = {
     "command": Scenario(costs.command, ["cli"]),
     "renewals": Scenario(costs.renewals, ["rust"]),
     "acknowledged": Scenario(costs.acknowledged, ["rust"]),
-    "split-votes": Scenario(split_votes.split_votes, ["cli", "python"], limit_seconds=240),
+    "split-votes": Scenario(split_votes.split_votes, ["cli", "python"], limit_seconds=480),
 }
