@@ -30,6 +30,8 @@ pub(super) async fn after<T>(
     let commit = format!("SET LOCAL synchronous_commit = {level}; COMMIT");
 
     let (written, committed) = join(write, session.client().batch_execute(&commit)).await;
+    // After an error, the server rejects the `SET` and so never reaches the `COMMIT`.
+    session.roll_back_if_lost().await?;
     let written = written?;
     committed?;
 

@@ -118,6 +118,14 @@ impl Session {
         self.prepared.has_just_lost.get()
     }
 
+    /// Ends the open transaction if it has met a lost statement, so that the connection is usable.
+    pub(crate) async fn roll_back_if_lost(&self) -> Result<(), Error> {
+        if self.has_just_lost_statement() {
+            self.client().batch_execute("ROLLBACK").await?;
+        }
+        Ok(())
+    }
+
     /// Continues after a lost statement, once its transaction has been rolled back.
     pub(crate) fn resume(&self) {
         self.prepared.has_just_lost.set(false);

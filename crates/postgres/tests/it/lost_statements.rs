@@ -165,6 +165,7 @@ async fn check(statement: Statement, fault: Fault) {
     let before = victim.server.log().len();
     let logins = || victim.pooler.log().matches("login attempt").count();
     let earlier_logins = logins();
+    assert!(earlier_logins > 0);
 
     victim.check_request(statement).await;
 
