@@ -12,6 +12,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "sys",
             "error",
+            "announced",
             "notice",
             "eviction",
             "keys",
