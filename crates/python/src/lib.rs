@@ -33,6 +33,7 @@ mod package;
 mod password;
 mod platform;
 mod process;
+mod replacement;
 mod settings;
 mod site;
 mod statics;

@@ -165,6 +165,13 @@ impl Operation {
         Self::run(&this)
     }
 
+    /// Starts the operation on the runtime's thread, for a caller that will `run` it later.
+    pub(crate) fn spawn(&self) {
+        if let Some(task) = self.0.get() {
+            task.wake_by_ref();
+        }
+    }
+
     fn block_thread(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let task = self.task(py)?;
         let mut is_complete = py.detach(|| {

@@ -1,6 +1,6 @@
 """The work of `run_in_thread` begins with at least half of `max_hold`, or not at all.
 
-A held executor makes each call wait for its thread. `first_grant_is_old` stands in for the length
+A held executor makes each call wait for its thread. `first_grants_are_old` stands in for the length
 of that wait where a test needs other limits to be far away.
 """
 
@@ -8,59 +8,27 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack
 from unittest import mock
 
 import pytest
-from asgiref.sync import sync_to_async
 
 import fencelock
 from fencelock import Client, Guard, Lock
 from fencelock.testing import TestStore
+from held_executor import (
+    KINDS,
+    VIAS,
+    HeldExecutor,
+    first_grants_are_old,
+    must_not_run,
+    with_each_via,
+)
 from servers import STORES, redis_server
 from support import COMMAND_LINE, LIMIT, LONG_TTL, eventually, eventually_async, run, waiting
 
 MAX_HOLD = 10
 """A test has the second half of this to free the executor, however busy the machine is."""
-
-KINDS = {
-    "mutex": lambda locks, name, **options: locks.lock(name, **options),
-    "several": lambda locks, name, **options: locks.lock_all([name, f"{name}:too"], **options),
-    "reader": lambda locks, name, **options: locks.rwlock(name, **options).read(),
-    "writer": lambda locks, name, **options: locks.rwlock(name, **options).write(),
-    "permits": lambda locks, name, **options: locks.semaphore(name, 2, permits=2, **options),
-}
-
-# This form of `sync_to_async` selects the loop's default executor, which the tests hold.
-VIAS = [None, sync_to_async(thread_sensitive=False)]
-
-with_each_via = pytest.mark.parametrize("via", VIAS, ids=["default", "asgiref"])
-
-
-class HeldExecutor(ThreadPoolExecutor):
-    """The running loop's default executor, whose only thread is busy until `free`."""
-
-    def __init__(self) -> None:
-        super().__init__(1)
-        self._is_free = threading.Event()
-        self._queued = 0
-        super().submit(self._is_free.wait, LIMIT)
-        asyncio.get_running_loop().set_default_executor(self)
-
-    def submit(self, *arguments: object) -> object:
-        self._queued += 1
-        return super().submit(*arguments)
-
-    async def queue(self, lock: Lock, work: Callable, via: Callable | None) -> asyncio.Task:
-        """Starts a call, and returns once it has its lock and is waiting for the thread."""
-        before = self._queued
-        call = asyncio.create_task(lock.run_in_thread(work, via=via))
-        await eventually_async(lambda: self._queued > before or call.done())
-        return call
-
-    def free(self) -> None:
-        self._is_free.set()
 
 
 @pytest.fixture
@@ -75,25 +43,6 @@ def job(store: TestStore) -> Lock:
 
 def is_free(store: TestStore) -> bool:
     return store.client().inspect("job") is None
-
-
-def must_not_run(held: Guard) -> None:
-    pytest.fail("the work ran")
-
-
-@contextmanager
-def first_grant_is_old(seconds: float) -> Iterator[list[Guard]]:
-    """Adds to the age of the first guard that is asked for it, which begins the yielded list."""
-    real_age = Guard._age
-    guards: list[Guard] = []
-
-    def age(held: Guard) -> float:
-        guards.append(held)
-        added = seconds if held is guards[0] else 0
-        return real_age.__get__(held) + added
-
-    with mock.patch.object(Guard, "_age", property(age)):
-        yield guards
 
 
 def check_late_batch(locks: Client, name: str, kinds: list[str]) -> None:
@@ -194,7 +143,7 @@ def test_only_a_late_call_gets_a_new_grant(
         executor.free()
         return await call > first_token
 
-    with first_grant_is_old(LONG_TTL * share):
+    with first_grants_are_old(LONG_TTL * share):
         assert asyncio.run(main()) == is_replaced
 
     assert not is_free(store), "`min_hold` applies after the work"
@@ -248,7 +197,7 @@ def test_call_without_limits_waits_for_its_thread(store: TestStore, via: Callabl
         executor.free()
         return await call
 
-    with first_grant_is_old(LONG_TTL):
+    with first_grants_are_old(LONG_TTL):
         assert asyncio.run(main()) == "ran"
 
 
@@ -309,7 +258,7 @@ def test_late_call_does_not_replace_a_lost_lock(store: TestStore, job: Lock, via
         executor.free()
         await call
 
-    with first_grant_is_old(LONG_TTL * 0.6), pytest.raises(fencelock.Lost) as kept:
+    with first_grants_are_old(LONG_TTL * 0.6), pytest.raises(fencelock.Lost) as kept:
         asyncio.run(main())
 
     assert kept.value.reason != "max_hold"
@@ -326,7 +275,7 @@ def test_late_call_does_not_replace_a_revoked_lock(store: TestStore, job: Lock) 
         await call
 
     with (
-        first_grant_is_old(LONG_TTL * 0.6) as guards,
+        first_grants_are_old(LONG_TTL * 0.6) as guards,
         pytest.raises(fencelock.Lost, match="nothing ran"),
     ):
         asyncio.run(main(guards))
@@ -335,19 +284,67 @@ def test_late_call_does_not_replace_a_revoked_lock(store: TestStore, job: Lock) 
 
 
 @with_each_via
-def test_outage_at_the_second_acquire_runs_nothing(
-    store: TestStore, job: Lock, via: Callable
-) -> None:
+def test_outage_that_outlasts_the_first_lease_runs_nothing(store: TestStore, via: Callable) -> None:
+    lock = store.client().lock("job", ttl=4, min_hold=4, max_hold=LONG_TTL)
+
     async def main() -> None:
         executor = HeldExecutor()
-        call = await executor.queue(job, must_not_run, via)
+        call = await executor.queue(lock, must_not_run, via)
 
         with store.outage():
             executor.free()
-            await call
+            await asyncio.wait_for(call, LIMIT)
 
-    with first_grant_is_old(LONG_TTL * 0.6), pytest.raises(fencelock.Unavailable):
+    with first_grants_are_old(LONG_TTL * 0.6), pytest.raises(fencelock.Unavailable):
         asyncio.run(main())
+
+    eventually(lambda: is_free(store))
+
+
+def check_short_outage(lock: Lock, outage: AbstractContextManager, seconds: float) -> None:
+    async def main() -> str:
+        executor = HeldExecutor()
+        call = await executor.queue(lock, lambda _: "ran", None)
+
+        with outage:
+            executor.free()
+            done, _ = await asyncio.wait([call], timeout=seconds)
+            assert not done
+
+        return await call
+
+    with first_grants_are_old(LONG_TTL * 0.6):
+        assert asyncio.run(main()) == "ran"
+
+
+def test_late_call_waits_for_the_end_of_a_short_outage(store: TestStore, job: Lock) -> None:
+    check_short_outage(job, store.outage(), seconds=0.5)
+
+
+@pytest.mark.needs_extended
+@pytest.mark.parametrize("kind", KINDS)
+def test_late_call_waits_for_a_stalled_server(kind: str) -> None:
+    with redis_server() as server, fencelock.connect(server.url) as locks:
+        lock = KINDS[kind](locks, "job", ttl=LONG_TTL, max_hold=LONG_TTL)
+
+        # This outlasts several request timeouts.
+        check_short_outage(lock, server.paused(), seconds=5)
+
+
+def test_cancellation_during_an_outage_frees_the_thread(store: TestStore, job: Lock) -> None:
+    async def main(guards: list[Guard]) -> None:
+        executor = HeldExecutor()
+        call = await executor.queue(job, must_not_run, None)
+
+        with store.outage():
+            executor.free()
+            await eventually_async(lambda: not guards[0].is_valid)
+
+            call.cancel()
+            await asyncio.wait_for(asyncio.to_thread(int), LIMIT)
+
+    with first_grants_are_old(LONG_TTL * 0.6) as guards:
+        asyncio.run(main(guards))
 
     eventually(lambda: is_free(store))
 
@@ -358,18 +355,25 @@ class SlowSecondAcquire:
     def __init__(self) -> None:
         self.granted: list[Guard] = []
         self.may_return = threading.Event()
-        self._try_acquire = Lock.try_acquire
+        self._start_replacement = Lock._start_replacement
 
-    def __call__(self, lock: Lock) -> Guard:
-        self.granted.append(self._try_acquire(lock))
+    def start(self, lock: Lock, held: Guard) -> "SlowSecondAcquire":
+        self._operation = self._start_replacement(lock, held)
+        return self
+
+    def run(self) -> Guard:
+        self.granted.append(self._operation.run())
         assert self.may_return.wait(LIMIT)
         return self.granted[0]
+
+    def cancel(self) -> None:
+        self._operation.cancel()
 
 
 @pytest.fixture
 def second_acquire() -> Iterator[SlowSecondAcquire]:
     slow = SlowSecondAcquire()
-    with mock.patch.object(Lock, "try_acquire", lambda lock: slow(lock)):
+    with mock.patch.object(Lock, "_start_replacement", lambda lock, held: slow.start(lock, held)):
         yield slow
 
 
@@ -387,7 +391,7 @@ def test_cancellation_during_the_second_acquire_runs_nothing_and_keeps_no_lock(
         await eventually_async(call.cancelled)
         second_acquire.may_return.set()
 
-    with first_grant_is_old(LONG_TTL * 0.6):
+    with first_grants_are_old(LONG_TTL * 0.6):
         asyncio.run(main())
 
     eventually(lambda: is_free(store))
@@ -407,7 +411,7 @@ def test_second_acquire_may_outlast_the_first_max_hold(
         second_acquire.may_return.set()
         return await call
 
-    with first_grant_is_old(LONG_TTL - 3):
+    with first_grants_are_old(LONG_TTL - 3):
         assert asyncio.run(main()) == "ran"
 
 
@@ -434,7 +438,7 @@ def test_cancelled_caller_follows_the_second_grant(
         await eventually_async(call.cancelled)
         may_end.set()
 
-    with first_grant_is_old(LONG_TTL * 0.6):
+    with first_grants_are_old(LONG_TTL * 0.6):
         asyncio.run(main())
 
 

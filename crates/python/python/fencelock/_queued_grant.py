@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import threading
+import weakref
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._arguments import Options
-from ._errors import Lost
+from ._errors import Closed, Lost
 
 if TYPE_CHECKING:
     from ._lock import Guard, Lock
+    from ._native import Operation
 
 
 class _Limit(NamedTuple):
@@ -27,6 +30,10 @@ class _Limit(NamedTuple):
 
 _OPTION_OF_REASON = {"max_hold": "max_hold", "no_progress": "progress_within"}
 
+# The calls with a limit that are waiting on each loop, oldest first.
+_calls_of_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, dict[QueuedGrant, None]]
+_calls_of_loop = weakref.WeakKeyDictionary()
+
 
 class QueuedGrant:
     """The guard of a call whose function has not begun."""
@@ -35,7 +42,13 @@ class QueuedGrant:
         self.held = held
         self._lock = lock
         self._options = options
+        self._calls = _calls_of_loop.setdefault(asyncio.get_running_loop(), {})
+
+        # Another call's thread can start the replacement. The garbage collector can call `abandon`
+        # on a thread that has this mutex.
+        self._mutex = threading.RLock()
         self._has_thread = False
+        self._replacement: Operation[Guard | None] | None = None
 
     async def wait_for_thread(self, submission: asyncio.Future[Any]) -> str | None:
         """Waits until a thread has the call or `submission` ends, for as long as the lock allows.
@@ -47,6 +60,13 @@ class QueuedGrant:
         if limit is None:
             return None
 
+        self._calls[self] = None
+        try:
+            return await self._wait_within(limit, submission)
+        finally:
+            del self._calls[self]
+
+    async def _wait_within(self, limit: _Limit, submission: asyncio.Future[Any]) -> str | None:
         progress_within = self._options.progress_within
         while not self._has_thread and not submission.done():
             pause = limit.seconds - self.held._age
@@ -54,7 +74,8 @@ class QueuedGrant:
                 return limit.reason
 
             if progress_within is not None:
-                # Without reports, the work could begin when it is too late to resume renewal.
+                # Without reports, the work could begin when it is too late to resume renewal. A
+                # replacement needs none, because it waits for at most half of `limit`.
                 with contextlib.suppress(Lost):  # The thread reports a loss.
                     self.held.report_progress()
 
@@ -71,10 +92,23 @@ class QueuedGrant:
 
         The thread calls this, and may wait for the store here. After an error, nothing may run.
         """
-        self._has_thread = True
+        with self._mutex:
+            self._has_thread = True
 
-        # A lost lock is not replaced, so that a call fails in the same way whether its thread or
-        # its caller notices first.
+        if self._replacement is None and self._should_replace():
+            self._replacement = self._lock._start_replacement(self.held)
+
+            # If each late call kept a thread for its own round trips, the queue would slow down,
+            # and the end of a batch would run out of `max_hold`.
+            for other in list(self._calls):
+                other._replace_in_background()
+
+        if self._replacement is not None:
+            renewed = self._replacement.run()
+            if renewed is None:
+                raise self.too_late("max_hold")
+            self.held = renewed
+
         try:
             self.held.report_progress()
         except Lost as loss:
@@ -82,21 +116,32 @@ class QueuedGrant:
                 raise self.too_late(loss.reason) from None
             raise
 
+        if self._is_late():
+            raise self.too_late("max_hold")
+
+    def abandon(self) -> None:
+        """Releases the lock in the background, whatever its `min_hold`."""
+        with self._mutex:
+            self.held._abandon_unused()
+            if self._replacement is not None:
+                self._replacement.cancel()
+
+    def _replace_in_background(self) -> None:
+        with self._mutex:
+            if self._has_thread or not self._should_replace():
+                return
+
+            with contextlib.suppress(Closed):  # The call's own thread reports that.
+                self._replacement = self._lock._start_replacement(self.held)
+
+    def _should_replace(self) -> bool:
+        # A lost lock is not replaced, so that a call fails in the same way whether its thread or
+        # its caller notices first. A new grant would also hide a revocation from the work.
+        return self._is_late() and self.held.is_valid and not self.held.is_revoked
+
+    def _is_late(self) -> bool:
         max_hold = self._options.max_hold
-        if max_hold is None or self.held._age <= max_hold / 2:
-            return
-
-        # A new grant would hide a revocation from the work.
-        if self.held.is_revoked:
-            raise self.too_late("max_hold")
-
-        # The attempt follows this client's release, so it cannot find the old grant in its way.
-        # It must not wait, because waiters could take every thread from the holder.
-        self.held._abandon_unused()
-        renewed = self._lock.try_acquire()
-        if renewed is None:
-            raise self.too_late("max_hold")
-        self.held = renewed
+        return max_hold is not None and self.held._age > max_hold / 2
 
     def max_hold_left(self) -> float | None:
         max_hold = self._options.max_hold

@@ -1,0 +1,231 @@
+"""A thread that begins late also replaces the grants of the late calls that are still queued.
+
+Otherwise each of them would keep a thread for a release and an acquire, and the end of a batch
+could run out of `max_hold`.
+"""
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+import pytest
+
+import fencelock
+from fencelock import Client, Guard
+from fencelock.testing import TestStore
+from held_executor import HeldExecutor, first_grants_are_old, must_not_run, with_each_via
+from support import LIMIT, LONG_TTL, eventually_async, waiting
+
+OPTIONS = {"ttl": LONG_TTL, "min_hold": LONG_TTL, "max_hold": LONG_TTL}
+LATE = LONG_TTL * 0.6
+
+
+class Queue:
+    """A late call, and a call on `job` that is queued behind it."""
+
+    def __init__(self, store: TestStore) -> None:
+        self.locks = store.client()
+        self._observer = store.client()
+        self._has_begun = threading.Event()
+        self._may_end = threading.Event()
+
+    async def fill(
+        self, work: Callable, via: Callable | None = None, **options: float
+    ) -> asyncio.Task:
+        """Queues both calls, and returns the second."""
+        self._executor = HeldExecutor()
+        self._first = await self._executor.queue(
+            self.locks.lock("first", **OPTIONS), self._keep_the_thread, via
+        )
+
+        job = self.locks.lock("job", **OPTIONS | options)
+        call = await self._executor.queue(job, work, via)
+        self.first_token = self.token()
+        return call
+
+    @asynccontextmanager
+    async def first_call_working(self) -> AsyncIterator[None]:
+        self._executor.free()
+        await eventually_async(self._has_begun.is_set)
+        try:
+            yield
+        finally:
+            self._may_end.set()
+            await asyncio.wait([self._first])
+
+    def token(self) -> int | None:
+        holder = self._observer.inspect("job")
+        return None if holder is None else holder.fencing_token
+
+    def has_new_grant(self) -> bool:
+        return self.token() not in (None, self.first_token)
+
+    def is_free(self) -> bool:
+        return self.token() is None
+
+    def _keep_the_thread(self, held: Guard) -> None:
+        self._has_begun.set()
+        self._may_end.wait(2 * LIMIT)
+
+
+@pytest.fixture
+def store() -> TestStore:
+    return TestStore()
+
+
+@pytest.fixture
+def queue(store: TestStore) -> Queue:
+    return Queue(store)
+
+
+def fencing_token(held: Guard) -> int:
+    return held.fencing_token
+
+
+@with_each_via
+def test_late_call_gets_its_only_new_grant_without_a_thread(queue: Queue, via: Callable) -> None:
+    async def main() -> None:
+        call = await queue.fill(fencing_token, via)
+
+        async with queue.first_call_working():
+            await eventually_async(queue.has_new_grant)
+            second_token = queue.token()
+
+        assert await call == second_token
+
+    with first_grants_are_old(LATE, count=2):
+        asyncio.run(main())
+
+    assert not queue.is_free(), "`min_hold` applies after the work"
+
+
+def test_call_that_is_not_late_keeps_its_grant(queue: Queue) -> None:
+    async def main() -> int:
+        call = await queue.fill(fencing_token)
+
+        async with queue.first_call_working():
+            pass
+
+        return await call
+
+    with first_grants_are_old(LATE, count=1):
+        assert asyncio.run(main()) == queue.first_token
+
+
+def test_waiter_gets_the_lock_and_nothing_runs(store: TestStore, queue: Queue) -> None:
+    async def main(rival: Client) -> None:
+        call = await queue.fill(must_not_run)
+        waiter = asyncio.create_task(rival.lock("job", wait=LIMIT).acquire_async())
+        await eventually_async(lambda: waiting(rival, "job"))
+
+        async with queue.first_call_working():
+            held = await waiter
+
+        async with held:
+            await call
+
+    with first_grants_are_old(LATE, count=2), pytest.raises(fencelock.Lost, match="nothing ran"):
+        asyncio.run(main(store.client()))
+
+
+def test_revoked_grant_is_not_replaced(store: TestStore, queue: Queue) -> None:
+    async def main(guards: list[Guard]) -> None:
+        call = await queue.fill(must_not_run)
+        store.revoke("job")
+        assert await guards[1].wait_revoked_async(LIMIT)
+
+        async with queue.first_call_working():
+            assert guards[1].is_valid
+
+        await call
+
+    with (
+        first_grants_are_old(LATE, count=2) as guards,
+        pytest.raises(fencelock.Lost, match="nothing ran"),
+    ):
+        asyncio.run(main(guards))
+
+
+def test_new_grant_that_is_lost_runs_nothing(store: TestStore, queue: Queue) -> None:
+    async def main() -> None:
+        call = await queue.fill(must_not_run)
+
+        async with queue.first_call_working():
+            await eventually_async(queue.has_new_grant)
+            store.lose("job")
+
+        await call
+
+    with first_grants_are_old(LATE, count=2), pytest.raises(fencelock.Lost):
+        asyncio.run(main())
+
+
+def test_new_grant_that_is_late_too_runs_nothing(queue: Queue) -> None:
+    async def main(guards: list[Guard]) -> None:
+        call = await queue.fill(must_not_run)
+
+        async with queue.first_call_working():
+            await eventually_async(queue.has_new_grant)
+
+            # The next guard that is asked for its age is the new one.
+            guards.pop()
+
+        await call
+
+    with (
+        first_grants_are_old(LATE, count=2) as guards,
+        pytest.raises(fencelock.Lost, match="nothing ran"),
+    ):
+        asyncio.run(main(guards))
+
+
+@with_each_via
+def test_cancellation_releases_the_new_grant(queue: Queue, via: Callable) -> None:
+    async def main() -> None:
+        call = await queue.fill(must_not_run, via)
+
+        async with queue.first_call_working():
+            await eventually_async(queue.has_new_grant)
+
+            call.cancel()
+            await eventually_async(queue.is_free)
+
+        assert call.cancelled()
+
+    with first_grants_are_old(LATE, count=2):
+        asyncio.run(main())
+
+
+@pytest.mark.needs_extended
+def test_first_max_hold_still_ends_the_wait_for_a_thread(queue: Queue) -> None:
+    async def main() -> None:
+        call = await queue.fill(must_not_run)
+
+        async with queue.first_call_working():
+            await eventually_async(queue.has_new_grant)
+
+            with pytest.raises(fencelock.Lost, match="nothing ran"):
+                await asyncio.wait_for(call, LIMIT)
+            await eventually_async(queue.is_free)
+
+    with first_grants_are_old(LONG_TTL - 10, count=2):
+        asyncio.run(main())
+
+
+def test_close_releases_the_new_grant(queue: Queue) -> None:
+    async def main() -> None:
+        call = await queue.fill(must_not_run, min_hold=0)
+
+        async with queue.first_call_working():
+            await eventually_async(queue.has_new_grant)
+
+            await queue.locks.close_async()
+            await eventually_async(queue.is_free)
+
+        await call
+
+    with first_grants_are_old(LATE, count=2), pytest.raises(fencelock.Lost) as kept:
+        asyncio.run(main())
+
+    assert kept.value.reason == "closed"
