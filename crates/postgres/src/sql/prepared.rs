@@ -11,6 +11,9 @@
 //! it. That is not trusted, so the statements there are [checked](crate::table::preparable). After
 //! one has been lost or mixed up, the store never uses a prepared statement again. It keeps its
 //! connection, because on a distant server a new one would outlast a request or a short lease.
+//!
+//! The driver's futures are large, so they are boxed here, once it is known which one runs. Every
+//! enclosing future would otherwise contain them all, and each request would copy them many times.
 
 use std::{
     cell::{Cell, RefCell},
@@ -72,10 +75,12 @@ impl Session {
         parameters: &Parameters<'_>,
     ) -> Result<Vec<Row>, Error> {
         let prepared = async |statement, parameters: &Parameters<'_>| {
-            let rows = self.client().query_raw(&statement, redacted(parameters)).await?;
+            let rows = Box::pin(self.client().query_raw(&statement, redacted(parameters))).await?;
             rows.try_collect().await
         };
-        self.run(sql, parameters, prepared, self.client().query_typed(sql.text(), parameters)).await
+        let unprepared =
+            async { Box::pin(self.client().query_typed(sql.text(), parameters)).await };
+        self.run(sql, parameters, prepared, unprepared).await
     }
 
     /// Runs a query as [`without_flush`](Self::without_flush) does.
@@ -87,7 +92,9 @@ impl Session {
         parameters: &Parameters<'_>,
     ) -> Result<Vec<Row>, Failure> {
         if !self.settings.is_pooled() || !self.should_prepare() {
-            return self.without_flush(self.client().query_typed(sql.text(), parameters)).await;
+            return self
+                .without_flush(Box::pin(self.client().query_typed(sql.text(), parameters)))
+                .await;
         }
 
         self.without_flush_after(&self.begin_prepared(), self.query(sql, parameters)).await
@@ -100,9 +107,10 @@ impl Session {
         parameters: &Parameters<'_>,
     ) -> Result<u64, Error> {
         let prepared = async |statement, parameters: &Parameters<'_>| {
-            self.client().execute_raw(&statement, redacted(parameters)).await
+            Box::pin(self.client().execute_raw(&statement, redacted(parameters))).await
         };
-        let unprepared = self.client().execute_typed(sql.text(), parameters);
+        let unprepared =
+            async { Box::pin(self.client().execute_typed(sql.text(), parameters)).await };
         self.run(sql, parameters, prepared, unprepared).await
     }
 
@@ -197,7 +205,8 @@ impl Session {
                 prepared(statement, &with_digest).await
             }
             None if self.should_prepare() => {
-                let (result, preparation) = join(unprepared, self.prepare(sql, parameters)).await;
+                let (result, preparation) =
+                    join(unprepared, Box::pin(self.prepare(sql, parameters))).await;
                 match (result, preparation) {
                     (Ok(value), Ok(())) => Ok(value),
                     (Err(error), _) | (_, Err(error)) => Err(error),
