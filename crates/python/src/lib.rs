@@ -52,6 +52,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<operation::Notifier>()?;
     module.add_class::<operation::Operation>()?;
     module.add_class::<password::PasswordRequest>()?;
+    module.add_class::<replacement::Replacement>()?;
     module.add_class::<testing::Connection>()?;
     module.add_class::<testing::TestStore>()?;
 

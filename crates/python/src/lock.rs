@@ -16,7 +16,7 @@ use crate::{
     operation::{self, Operation},
     options::Options,
     process::Process,
-    replacement::{Unused, Waiting},
+    replacement::Replacement,
     site::{self, Site},
     statics::intern,
 };
@@ -171,36 +171,12 @@ impl Lock {
 
     /// Releases the unused guard `held`, and tries for a new grant in the background.
     ///
-    /// The result is `None` if the lock is busy. An outage is an error only if it outlasts the
-    /// validity that `held` had left. On a closed client this raises, and leaves `held` unchanged.
+    /// On a closed client this raises, and leaves `held` unchanged.
     #[pyo3(name = "_start_replacement")]
-    fn start_replacement(&self, held: &Bound<'_, Guard>) -> PyResult<Operation> {
-        let py = held.py();
-        let process = Process::current(py);
-        let session = self.client.get().session(py)?;
-
+    fn start_replacement(&self, held: &Bound<'_, Guard>) -> PyResult<Replacement> {
+        let session = self.client.get().session(held.py())?;
         let mutex = self.options.apply(session.client.mutexes(&self.key.names), true);
-        let unused = Unused::take(&held.get().lease);
-        let key = self.key.clone();
-        let acquire = async move {
-            let grant = unused.replace(mutex, key.mode).await?;
-            let waiting = Waiting::new(session.lease(process, key, grant));
-            Ok::<_, fencelock::Error>((session, waiting))
-        };
-
-        let class = held.get_type().into_any().unbind();
-        let origin = held.get().origin.clone();
-        let min_hold_on_error = self.options.min_hold_on_error;
-        let operation = Operation::new(py, acquire, move |py, granted| match granted {
-            Ok((session, waiting)) => {
-                session.guard(class.bind(py), waiting.claim(), origin, min_hold_on_error)
-            }
-            Err(busy) if busy.is_wait_expired() => Ok(py.None()),
-            Err(failure) => Err(error::convert(py, &failure)),
-        })?;
-
-        operation.spawn();
-        Ok(operation)
+        Replacement::start(held, session, mutex)
     }
 
     /// Keeps the guard of a block that has started.

@@ -1,26 +1,106 @@
 //! The second grant of a `run_in_thread` call whose wait for a thread has used up too much of the
 //! first.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use fencelock::{Error, RetryAdvice, store::rt, sync::Moment};
+use pyo3::prelude::*;
 
 use crate::{
+    client::Session,
+    error,
+    guard::Guard,
     lease::{self, Holding, Lease, Unclaimed},
     nesting::Mode,
+    operation::Operation,
+    process::Process,
 };
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A release and a new acquire, which proceed while no Python thread waits for them.
+#[pyclass(frozen, module = "fencelock._native")]
+pub(crate) struct Replacement {
+    operation: Py<Operation>,
+    started: Moment,
+    ended: Arc<OnceLock<Moment>>,
+}
+
+impl Replacement {
+    /// Ends `held`, under which no work has run, and starts to acquire `mutex` in its place.
+    pub(crate) fn start(
+        held: &Bound<'_, Guard>,
+        session: Arc<Session>,
+        mutex: fencelock::Mutex,
+    ) -> PyResult<Self> {
+        let py = held.py();
+        let process = Process::current(py);
+        let Guard { lease, origin, min_hold_on_error } = held.get();
+
+        let started = rt::boottime_now();
+        let ended = Arc::new(OnceLock::new());
+        let end = Arc::clone(&ended);
+        let key = lease.key.clone();
+        let first = FirstGrant::take(lease);
+        let replace = async move {
+            let granted = first.replace(mutex, key.mode).await;
+            end.get_or_init(rt::boottime_now);
+
+            // The lease may wait long for its thread, so `close` must already know it.
+            let lease = session.lease(process, key, granted?);
+            lease.set_unused(true);
+            Ok::<_, Error>((session, lease))
+        };
+
+        let class = held.get_type().into_any().unbind();
+        let origin = origin.clone();
+        let min_hold_on_error = *min_hold_on_error;
+        let operation = Operation::new(py, replace, move |py, granted| match granted {
+            Ok((session, lease)) => {
+                lease.set_unused(false);
+                session.guard(class.bind(py), lease, origin, min_hold_on_error)
+            }
+            Err(busy) if busy.is_wait_expired() => Ok(py.None()),
+            Err(failure) => Err(error::convert(py, &failure)),
+        })?;
+
+        operation.spawn();
+        Ok(Self { operation: Py::new(py, operation)?, started, ended })
+    }
+}
+
+#[pymethods]
+impl Replacement {
+    /// The seconds that the release and the acquire have taken, so far if they have not ended.
+    #[getter]
+    fn duration(&self) -> f64 {
+        let end = self.ended.get().copied().unwrap_or_else(rt::boottime_now);
+        end.saturating_since(self.started).as_secs_f64()
+    }
+
+    /// Waits for the new guard. Returns `None` if the lock was busy.
+    fn wait(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        Operation::run(self.operation.bind(py))
+    }
+
+    /// Releases any grant that `wait` has not returned, and makes a `wait` in progress raise.
+    fn cancel(&self) {
+        self.operation.get().interrupt();
+    }
+}
+
 /// A grant under which no work has run. Dropping it releases the lock in the background.
-pub(crate) struct Unused {
+struct FirstGrant {
     holding: Holding,
     valid_until: Moment,
 }
 
-impl Unused {
+impl FirstGrant {
     /// Ends `lease` for its holder, and waives its `min_hold`.
-    pub(crate) fn take(lease: &Lease) -> Self {
+    fn take(lease: &Lease) -> Self {
         let valid_until = rt::boottime_now().saturating_add(lease.validity_left());
         if let Some(view) = lease.view() {
             view.waive_min_hold();
@@ -32,12 +112,9 @@ impl Unused {
     /// Releases this grant, and tries `mutex` until the store answers or this grant would have ended.
     ///
     /// A busy lock is an answer. Waiting for it could take every thread from its holder.
-    pub(crate) async fn replace(
-        self,
-        mutex: fencelock::Mutex,
-        mode: Mode,
-    ) -> Result<Unclaimed, Error> {
-        // A release in the background could first have to open the keeper's connection.
+    async fn replace(self, mutex: fencelock::Mutex, mode: Mode) -> Result<Unclaimed, Error> {
+        // Dropping the grant would leave its release to the keeper, whose connection may first have
+        // to be opened. That would double the round trips before the new grant.
         if let Holding::Held(run) = self.holding {
             // No work has relied on this grant, so a loss does no harm.
             let _lost = run.await;
@@ -56,35 +133,6 @@ impl Unused {
             }
 
             tokio::time::sleep(RETRY_INTERVAL).await;
-        }
-    }
-}
-
-/// A lease that waits for its thread. Unlike an [`Unclaimed`] grant, it is known to `close`.
-///
-/// If it is dropped while it waits, no work was done, so `min_hold` must not keep the lock.
-pub(crate) struct Waiting {
-    lease: Arc<Lease>,
-    is_claimed: bool,
-}
-
-impl Waiting {
-    pub(crate) fn new(lease: Arc<Lease>) -> Self {
-        Self { lease, is_claimed: false }
-    }
-
-    pub(crate) fn claim(mut self) -> Arc<Lease> {
-        self.is_claimed = true;
-        Arc::clone(&self.lease)
-    }
-}
-
-impl Drop for Waiting {
-    fn drop(&mut self) {
-        if !self.is_claimed
-            && let Some(view) = self.lease.view()
-        {
-            view.waive_min_hold();
         }
     }
 }

@@ -30,23 +30,24 @@ class Queue:
         self._has_begun = threading.Event()
         self._may_end = threading.Event()
 
-    async def fill(
-        self, work: Callable, via: Callable | None = None, **options: float
-    ) -> asyncio.Task:
+    async def fill(self, work: Callable, via: Callable | None = None) -> asyncio.Task:
         """Queues both calls, and returns the second."""
         self._executor = HeldExecutor()
         self._first = await self._executor.queue(
             self.locks.lock("first", **OPTIONS), self._keep_the_thread, via
         )
 
-        job = self.locks.lock("job", **OPTIONS | options)
+        job = self.locks.lock("job", **OPTIONS)
         call = await self._executor.queue(job, work, via)
         self.first_token = self.token()
         return call
 
+    def free_the_thread(self) -> None:
+        self._executor.free()
+
     @asynccontextmanager
     async def first_call_working(self) -> AsyncIterator[None]:
-        self._executor.free()
+        self.free_the_thread()
         await eventually_async(self._has_begun.is_set)
         try:
             yield
@@ -157,8 +158,10 @@ def test_new_grant_that_is_lost_runs_nothing(store: TestStore, queue: Queue) -> 
 
         await call
 
-    with first_grants_are_old(LATE, count=2), pytest.raises(fencelock.Lost):
+    with first_grants_are_old(LATE, count=2), pytest.raises(fencelock.Lost) as kept:
         asyncio.run(main())
+
+    assert kept.value.reason != "max_hold"
 
 
 def test_new_grant_that_is_late_too_runs_nothing(queue: Queue) -> None:
@@ -213,9 +216,30 @@ def test_first_max_hold_still_ends_the_wait_for_a_thread(queue: Queue) -> None:
         asyncio.run(main())
 
 
+@pytest.mark.needs_extended
+def test_time_of_a_slow_replacement_does_not_count(store: TestStore, queue: Queue) -> None:
+    seconds_left = 10
+
+    async def main() -> int:
+        call = await queue.fill(fencing_token)
+
+        with store.outage():
+            queue.free_the_thread()
+            done, _ = await asyncio.wait([call], timeout=seconds_left + 1)
+            assert not done
+
+        async with queue.first_call_working():
+            pass
+
+        return await call
+
+    with first_grants_are_old(LONG_TTL - seconds_left, count=2):
+        assert asyncio.run(main()) > queue.first_token
+
+
 def test_close_releases_the_new_grant(queue: Queue) -> None:
     async def main() -> None:
-        call = await queue.fill(must_not_run, min_hold=0)
+        call = await queue.fill(must_not_run)
 
         async with queue.first_call_working():
             await eventually_async(queue.has_new_grant)

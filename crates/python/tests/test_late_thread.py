@@ -25,7 +25,16 @@ from held_executor import (
     with_each_via,
 )
 from servers import STORES, redis_server
-from support import COMMAND_LINE, LIMIT, LONG_TTL, eventually, eventually_async, run, waiting
+from support import (
+    COMMAND_LINE,
+    LIMIT,
+    LONG_TTL,
+    eventually,
+    eventually_async,
+    program,
+    run,
+    waiting,
+)
 
 MAX_HOLD = 10
 """A test has the second half of this to free the executor, however busy the machine is."""
@@ -349,6 +358,31 @@ def test_cancellation_during_an_outage_frees_the_thread(store: TestStore, job: L
     eventually(lambda: is_free(store))
 
 
+def test_close_during_the_second_acquire_is_a_loss(store: TestStore) -> None:
+    locks = store.client()
+    lock = locks.lock("job", ttl=LONG_TTL, max_hold=LONG_TTL)
+
+    async def main(guards: list[Guard]) -> None:
+        executor = HeldExecutor()
+        call = await executor.queue(lock, must_not_run, None)
+
+        with store.outage():
+            executor.free()
+            await eventually_async(lambda: not guards[0].is_valid)
+            await locks.close_async()
+
+            await asyncio.wait_for(call, LIMIT)
+
+    with first_grants_are_old(LONG_TTL * 0.6) as guards, pytest.raises(fencelock.Lost) as kept:
+        asyncio.run(main(guards))
+
+    assert kept.value.reason == "closed"
+
+
+def test_cancellation_during_an_outage_frees_a_greenlet() -> None:
+    run(program("greenlets", "cancel_late_call"))
+
+
 class SlowSecondAcquire:
     """Keeps the second grant from its thread until `may_return`."""
 
@@ -358,16 +392,20 @@ class SlowSecondAcquire:
         self._start_replacement = Lock._start_replacement
 
     def start(self, lock: Lock, held: Guard) -> "SlowSecondAcquire":
-        self._operation = self._start_replacement(lock, held)
+        self._replacement = self._start_replacement(lock, held)
         return self
 
-    def run(self) -> Guard:
-        self.granted.append(self._operation.run())
+    @property
+    def duration(self) -> float:
+        return self._replacement.duration
+
+    def wait(self) -> Guard:
+        self.granted.append(self._replacement.wait())
         assert self.may_return.wait(LIMIT)
         return self.granted[0]
 
     def cancel(self) -> None:
-        self._operation.cancel()
+        self._replacement.cancel()
 
 
 @pytest.fixture

@@ -44,7 +44,8 @@ class Lost(Error):
     - `released`: The lock has been released, by this guard or with its lease token.
     - `foreign`: The lock's key was overwritten with unrelated data.
     - `clock_step`: The store's clock stepped forward past the end of the lease.
-    - `max_hold`: The lock was held for the whole of its `max_hold`.
+    - `max_hold`: The lock was held for the whole of its `max_hold`, or `run_in_thread` waited for a
+      thread for too much of it.
     - `no_progress`: The holder did not report progress as often as `progress_within` requires.
     - `closed`: The client was closed.
     - `forked`: This process is a forked child, and the lock belongs to its parent.

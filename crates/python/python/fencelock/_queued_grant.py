@@ -17,7 +17,7 @@ from ._errors import Closed, Lost
 
 if TYPE_CHECKING:
     from ._lock import Guard, Lock
-    from ._native import Operation
+    from ._native import Replacement
 
 
 class _Limit(NamedTuple):
@@ -44,11 +44,11 @@ class QueuedGrant:
         self._options = options
         self._calls = _calls_of_loop.setdefault(asyncio.get_running_loop(), {})
 
-        # Another call's thread can start the replacement. The garbage collector can call `abandon`
-        # on a thread that has this mutex.
+        # The mutex lets another call's thread start the replacement. It is reentrant, because the
+        # garbage collector can call `abandon` on a thread that has it.
         self._mutex = threading.RLock()
         self._has_thread = False
-        self._replacement: Operation[Guard | None] | None = None
+        self._replacement: Replacement | None = None
 
     async def wait_for_thread(self, submission: asyncio.Future[Any]) -> str | None:
         """Waits until a thread has the call or `submission` ends, for as long as the lock allows.
@@ -69,7 +69,7 @@ class QueuedGrant:
     async def _wait_within(self, limit: _Limit, submission: asyncio.Future[Any]) -> str | None:
         progress_within = self._options.progress_within
         while not self._has_thread and not submission.done():
-            pause = limit.seconds - self.held._age
+            pause = limit.seconds - self._time_in_queue()
             if pause <= 0:
                 return limit.reason
 
@@ -87,27 +87,24 @@ class QueuedGrant:
 
         return None
 
+    def _time_in_queue(self) -> float:
+        # Replacements hold up the queue, which must not fail a call that would have been in time.
+        # One starts after half of `max_hold`, so its grant still waits for less than half.
+        delay = 0 if self._replacement is None else self._replacement.duration
+        return self.held._age - delay
+
     def prepare_for_work(self) -> None:
         """Reports progress, and replaces `held` if half of `max_hold` has gone.
 
+        A replacement also starts those of the loop's other late calls.
+
         The thread calls this, and may wait for the store here. After an error, nothing may run.
         """
-        with self._mutex:
-            self._has_thread = True
-
-        if self._replacement is None and self._should_replace():
-            self._replacement = self._lock._start_replacement(self.held)
-
-            # If each late call kept a thread for its own round trips, the queue would slow down,
-            # and the end of a batch would run out of `max_hold`.
-            for other in list(self._calls):
-                other._replace_in_background()
-
-        if self._replacement is not None:
-            renewed = self._replacement.run()
-            if renewed is None:
-                raise self.too_late("max_hold")
-            self.held = renewed
+        try:
+            self._replace_if_late()
+        except Closed:
+            # This call had its lock, so it fails as any holder on a closed client does.
+            raise self._lost("closed", "the client was closed, so nothing ran") from None
 
         try:
             self.held.report_progress()
@@ -126,6 +123,27 @@ class QueuedGrant:
             if self._replacement is not None:
                 self._replacement.cancel()
 
+    def _replace_if_late(self) -> None:
+        with self._mutex:
+            self._has_thread = True
+            must_start = self._should_replace()
+            if must_start:
+                self._replacement = self._lock._start_replacement(self.held)
+
+        if must_start:
+            # If each late call kept a thread for its own round trips, the queue would slow down,
+            # and the end of a batch would run out of `max_hold`.
+            for other in list(self._calls):
+                other._replace_in_background()
+
+        if self._replacement is None:
+            return
+
+        renewed = self._replacement.wait()
+        if renewed is None:
+            raise self.too_late("max_hold")
+        self.held = renewed
+
     def _replace_in_background(self) -> None:
         with self._mutex:
             if self._has_thread or not self._should_replace():
@@ -135,6 +153,9 @@ class QueuedGrant:
                 self._replacement = self._lock._start_replacement(self.held)
 
     def _should_replace(self) -> bool:
+        if self._replacement is not None:
+            return False
+
         # A lost lock is not replaced, so that a call fails in the same way whether its thread or
         # its caller notices first. A new grant would also hide a revocation from the work.
         return self._is_late() and self.held.is_valid and not self.held.is_revoked
@@ -149,10 +170,14 @@ class QueuedGrant:
 
     def too_late(self, reason: str) -> Lost:
         option = _OPTION_OF_REASON[reason]
-        error = Lost(
-            f"{self.held._key}: lost: the wait for a thread took too long for `{option}`, "
-            "so nothing ran; try again, and check for a full thread pool or a blocked event loop"
+        return self._lost(
+            reason,
+            f"the wait for a thread took too long for `{option}`, so nothing ran; try again, and "
+            "check for a full thread pool or a blocked event loop",
         )
+
+    def _lost(self, reason: str, explanation: str) -> Lost:
+        error = Lost(f"{self.held._key}: lost: {explanation}")
         error.reason = reason
         return error
 
