@@ -7,7 +7,7 @@ could run out of `max_hold`.
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 
 import pytest
 
@@ -42,6 +42,9 @@ class Queue:
         self.first_token = self.token()
         return call
 
+    async def add(self, name: str, work: Callable) -> asyncio.Task:
+        return await self._executor.queue(self.locks.lock(name, **OPTIONS), work, None)
+
     def free_the_thread(self) -> None:
         self._executor.free()
 
@@ -55,8 +58,8 @@ class Queue:
             self._may_end.set()
             await asyncio.wait([self._first])
 
-    def token(self) -> int | None:
-        holder = self._observer.inspect("job")
+    def token(self, name: str = "job") -> int | None:
+        holder = self._observer.inspect(name)
         return None if holder is None else holder.fencing_token
 
     def has_new_grant(self) -> bool:
@@ -99,6 +102,33 @@ def test_late_call_gets_its_only_new_grant_without_a_thread(queue: Queue, via: C
         asyncio.run(main())
 
     assert not queue.is_free(), "`min_hold` applies after the work"
+
+
+def test_next_late_thread_replaces_a_grant_that_has_become_late_since(queue: Queue) -> None:
+    may_end = threading.Event()
+
+    async def main(stack: ExitStack) -> None:
+        second = await queue.fill(lambda _: may_end.wait(2 * LIMIT))
+
+        async with queue.first_call_working():
+            # The third call is half a second short of being late.
+            stack.enter_context(first_grants_are_old(LONG_TTL / 2 - 0.5))
+            third = await queue.add("third", fencing_token)
+            first_token = queue.token("third")
+
+            await asyncio.sleep(1)
+            assert queue.token("third") == first_token
+
+        try:
+            await eventually_async(lambda: queue.token("third") not in (None, first_token))
+        finally:
+            may_end.set()
+
+        await second
+        assert await third > first_token
+
+    with first_grants_are_old(LATE, count=2), ExitStack() as stack:
+        asyncio.run(main(stack))
 
 
 def test_call_that_is_not_late_keeps_its_grant(queue: Queue) -> None:

@@ -30,9 +30,9 @@ class _Limit(NamedTuple):
 
 _OPTION_OF_REASON = {"max_hold": "max_hold", "no_progress": "progress_within"}
 
-# The calls with a limit that are waiting on each loop, oldest first.
-_calls_of_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, dict[QueuedGrant, None]]
-_calls_of_loop = weakref.WeakKeyDictionary()
+# Each loop's queued calls that have used half of `max_hold`, oldest first, until they are replaced.
+_late_of_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, dict[QueuedGrant, None]]
+_late_of_loop = weakref.WeakKeyDictionary()
 
 
 class QueuedGrant:
@@ -42,7 +42,7 @@ class QueuedGrant:
         self.held = held
         self._lock = lock
         self._options = options
-        self._calls = _calls_of_loop.setdefault(asyncio.get_running_loop(), {})
+        self._late_calls = _late_of_loop.setdefault(asyncio.get_running_loop(), {})
 
         # The mutex lets another call's thread start the replacement. It is reentrant, because the
         # garbage collector can call `abandon` on a thread that has it.
@@ -60,18 +60,23 @@ class QueuedGrant:
         if limit is None:
             return None
 
-        self._calls[self] = None
         try:
             return await self._wait_within(limit, submission)
         finally:
-            del self._calls[self]
+            self._late_calls.pop(self, None)
 
     async def _wait_within(self, limit: _Limit, submission: asyncio.Future[Any]) -> str | None:
+        max_hold = self._options.max_hold
         progress_within = self._options.progress_within
         while not self._has_thread and not submission.done():
             pause = limit.seconds - self._time_in_queue()
             if pause <= 0:
                 return limit.reason
+
+            if self._is_late():
+                self._late_calls[self] = None
+            elif max_hold is not None:
+                pause = min(pause, max_hold / 2 - self.held._age)
 
             if progress_within is not None:
                 # Without reports, the work could begin when it is too late to resume renewal. A
@@ -96,7 +101,7 @@ class QueuedGrant:
     def prepare_for_work(self) -> None:
         """Reports progress, and replaces `held` if half of `max_hold` has gone.
 
-        A replacement also starts those of the loop's other late calls.
+        A late call also starts the replacements of the loop's other late calls.
 
         The thread calls this, and may wait for the store here. After an error, nothing may run.
         """
@@ -126,18 +131,17 @@ class QueuedGrant:
     def _replace_if_late(self) -> None:
         with self._mutex:
             self._has_thread = True
-            must_start = self._should_replace()
-            if must_start:
+            if self._should_replace():
                 self._replacement = self._lock._start_replacement(self.held)
-
-        if must_start:
-            # If each late call kept a thread for its own round trips, the queue would slow down,
-            # and the end of a batch would run out of `max_hold`.
-            for other in list(self._calls):
-                other._replace_in_background()
 
         if self._replacement is None:
             return
+
+        # If each late call kept a thread for its own round trips, the queue would slow down until
+        # its calls ran out of `max_hold`. Until a thread has come late, they keep their locks.
+        for other in list(self._late_calls):
+            self._late_calls.pop(other, None)
+            other._replace_in_background()
 
         renewed = self._replacement.wait()
         if renewed is None:
