@@ -47,12 +47,15 @@ impl Replacement {
         let first = FirstGrant::take(lease);
         let replace = async move {
             let granted = first.replace(mutex, key.mode).await;
-            end.get_or_init(rt::boottime_now);
 
             // The lease may wait long for its thread, so `close` must already know it.
-            let lease = session.lease(process, key, granted?);
-            lease.set_unused(true);
-            Ok::<_, Error>((session, lease))
+            let lease = granted.map(|grant| session.lease(process, key, grant));
+            if let Ok(lease) = &lease {
+                lease.set_unused(true);
+            }
+
+            end.get_or_init(rt::boottime_now);
+            lease.map(|lease| (session, lease))
         };
 
         let class = held.get_type().into_any().unbind();

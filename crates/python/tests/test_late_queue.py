@@ -6,16 +6,18 @@ could run out of `max_hold`.
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import ExitStack, asynccontextmanager
+from unittest import mock
 
 import pytest
 
 import fencelock
-from fencelock import Client, Guard
+from fencelock import Client, Guard, Lock
 from fencelock.testing import TestStore
 from held_executor import HeldExecutor, first_grants_are_old, must_not_run, with_each_via
-from support import LIMIT, LONG_TTL, eventually_async, waiting
+from support import LIMIT, LONG_TTL, eventually, eventually_async, waiting
 
 OPTIONS = {"ttl": LONG_TTL, "min_hold": LONG_TTL, "max_hold": LONG_TTL}
 LATE = LONG_TTL * 0.6
@@ -30,14 +32,16 @@ class Queue:
         self._has_begun = threading.Event()
         self._may_end = threading.Event()
 
-    async def fill(self, work: Callable, via: Callable | None = None) -> asyncio.Task:
+    async def fill(
+        self, work: Callable, via: Callable | None = None, **options: float
+    ) -> asyncio.Task:
         """Queues both calls, and returns the second."""
         self._executor = HeldExecutor()
         self._first = await self._executor.queue(
             self.locks.lock("first", **OPTIONS), self._keep_the_thread, via
         )
 
-        job = self.locks.lock("job", **OPTIONS)
+        job = self.locks.lock("job", **OPTIONS | options)
         call = await self._executor.queue(job, work, via)
         self.first_token = self.token()
         return call
@@ -56,7 +60,7 @@ class Queue:
             yield
         finally:
             self._may_end.set()
-            await asyncio.wait([self._first])
+            await asyncio.gather(self._first, return_exceptions=True)
 
     def token(self, name: str = "job") -> int | None:
         holder = self._observer.inspect(name)
@@ -81,6 +85,31 @@ def store() -> TestStore:
 @pytest.fixture
 def queue(store: TestStore) -> Queue:
     return Queue(store)
+
+
+@pytest.fixture
+def are_both_replaced() -> Iterator[Callable[[], bool]]:
+    """Yields a check that the client has both new grants, which the store shows a little sooner."""
+    start = Lock._start_replacement
+    replacements = []
+
+    def record(lock: Lock, held: Guard) -> object:
+        replacement = start(lock, held)
+        replacements.append(replacement)
+        return replacement
+
+    def have_ended() -> bool:
+        before = [replacement.duration for replacement in replacements]
+        block_the_loop(seconds=0.02)
+        after = [replacement.duration for replacement in replacements]
+        return len(after) == 2 and after == before
+
+    with mock.patch.object(Lock, "_start_replacement", record):
+        yield have_ended
+
+
+def block_the_loop(seconds: float) -> None:
+    time.sleep(seconds)
 
 
 def fencing_token(held: Guard) -> int:
@@ -131,6 +160,24 @@ def test_next_late_thread_replaces_a_grant_that_has_become_late_since(queue: Que
         asyncio.run(main(stack))
 
 
+def test_blocked_loop_does_not_delay_a_replacement(queue: Queue) -> None:
+    async def main() -> None:
+        # The second call is half a second short of being late.
+        call = await queue.fill(fencing_token, max_hold=2 * (LATE + 0.5))
+
+        block_the_loop(seconds=1)
+        queue.free_the_thread()
+        eventually(queue.has_new_grant)
+
+        async with queue.first_call_working():
+            pass
+
+        assert await call > queue.first_token
+
+    with first_grants_are_old(LATE, count=2):
+        asyncio.run(main())
+
+
 def test_call_that_is_not_late_keeps_its_grant(queue: Queue) -> None:
     async def main() -> int:
         call = await queue.fill(fencing_token)
@@ -178,12 +225,14 @@ def test_revoked_grant_is_not_replaced(store: TestStore, queue: Queue) -> None:
         asyncio.run(main(guards))
 
 
-def test_new_grant_that_is_lost_runs_nothing(store: TestStore, queue: Queue) -> None:
+def test_new_grant_that_is_lost_runs_nothing(
+    store: TestStore, queue: Queue, are_both_replaced: Callable
+) -> None:
     async def main() -> None:
         call = await queue.fill(must_not_run)
 
         async with queue.first_call_working():
-            await eventually_async(queue.has_new_grant)
+            await eventually_async(are_both_replaced)
             store.lose("job")
 
         await call
@@ -191,7 +240,7 @@ def test_new_grant_that_is_lost_runs_nothing(store: TestStore, queue: Queue) -> 
     with first_grants_are_old(LATE, count=2), pytest.raises(fencelock.Lost) as kept:
         asyncio.run(main())
 
-    assert kept.value.reason != "max_hold"
+    assert kept.value.reason == "expired_at_store"
 
 
 def test_new_grant_that_is_late_too_runs_nothing(queue: Queue) -> None:
@@ -267,12 +316,12 @@ def test_time_of_a_slow_replacement_does_not_count(store: TestStore, queue: Queu
         assert asyncio.run(main()) > queue.first_token
 
 
-def test_close_releases_the_new_grant(queue: Queue) -> None:
+def test_close_releases_the_new_grant(queue: Queue, are_both_replaced: Callable) -> None:
     async def main() -> None:
         call = await queue.fill(must_not_run)
 
         async with queue.first_call_working():
-            await eventually_async(queue.has_new_grant)
+            await eventually_async(are_both_replaced)
 
             await queue.locks.close_async()
             await eventually_async(queue.is_free)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
+import time
 import weakref
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -30,9 +31,13 @@ class _Limit(NamedTuple):
 
 _OPTION_OF_REASON = {"max_hold": "max_hold", "no_progress": "progress_within"}
 
-# Each loop's queued calls that have used half of `max_hold`, oldest first, until they are replaced.
-_late_of_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, dict[QueuedGrant, None]]
-_late_of_loop = weakref.WeakKeyDictionary()
+# A replacement in progress stops the clock of its call, which must not then poll at a high rate.
+_MIN_PAUSE = 0.05
+
+# Each loop's queued calls that still have their first grant, and the time at which each is late.
+# Threads read that time themselves, because the loop may be blocked when it comes.
+_queue_of_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, dict[QueuedGrant, float]]
+_queue_of_loop = weakref.WeakKeyDictionary()
 
 
 class QueuedGrant:
@@ -42,7 +47,7 @@ class QueuedGrant:
         self.held = held
         self._lock = lock
         self._options = options
-        self._late_calls = _late_of_loop.setdefault(asyncio.get_running_loop(), {})
+        self._queue = _queue_of_loop.setdefault(asyncio.get_running_loop(), {})
 
         # The mutex lets another call's thread start the replacement. It is reentrant, because the
         # garbage collector can call `abandon` on a thread that has it.
@@ -60,23 +65,25 @@ class QueuedGrant:
         if limit is None:
             return None
 
+        max_hold = self._options.max_hold
+        if max_hold is not None:
+            time_left = max_hold / 2 - self.held._age
+            self._queue[self] = time.monotonic() + time_left
+
         try:
             return await self._wait_within(limit, submission)
         finally:
-            self._late_calls.pop(self, None)
+            self._queue.pop(self, None)
 
     async def _wait_within(self, limit: _Limit, submission: asyncio.Future[Any]) -> str | None:
-        max_hold = self._options.max_hold
         progress_within = self._options.progress_within
         while not self._has_thread and not submission.done():
             pause = limit.seconds - self._time_in_queue()
             if pause <= 0:
                 return limit.reason
 
-            if self._is_late():
-                self._late_calls[self] = None
-            elif max_hold is not None:
-                pause = min(pause, max_hold / 2 - self.held._age)
+            if self._replacement is not None:
+                pause = max(pause, _MIN_PAUSE)
 
             if progress_within is not None:
                 # Without reports, the work could begin when it is too late to resume renewal. A
@@ -139,9 +146,11 @@ class QueuedGrant:
 
         # If each late call kept a thread for its own round trips, the queue would slow down until
         # its calls ran out of `max_hold`. Until a thread has come late, they keep their locks.
-        for other in list(self._late_calls):
-            self._late_calls.pop(other, None)
-            other._replace_in_background()
+        now = time.monotonic()
+        for other, late_at in self._queue.copy().items():
+            if late_at < now:
+                self._queue.pop(other, None)
+                other._replace_in_background()
 
         renewed = self._replacement.wait()
         if renewed is None:
