@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
-import time
 import weakref
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -34,9 +33,9 @@ _OPTION_OF_REASON = {"max_hold": "max_hold", "no_progress": "progress_within"}
 # A replacement in progress stops the clock of its call, which must not then poll at a high rate.
 _MIN_PAUSE = 0.05
 
-# Each loop's queued calls that still have their first grant, and the time at which each is late.
-# Threads read that time themselves, because the loop may be blocked when it comes.
-_queue_of_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, dict[QueuedGrant, float]]
+# Each loop's calls that may need a replacement, oldest first. Threads look for the late ones
+# themselves, because the loop may be blocked.
+_queue_of_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, dict[QueuedGrant, None]]
 _queue_of_loop = weakref.WeakKeyDictionary()
 
 
@@ -65,10 +64,8 @@ class QueuedGrant:
         if limit is None:
             return None
 
-        max_hold = self._options.max_hold
-        if max_hold is not None:
-            time_left = max_hold / 2 - self.held._age
-            self._queue[self] = time.monotonic() + time_left
+        if self._options.max_hold is not None:
+            self._queue[self] = None
 
         try:
             return await self._wait_within(limit, submission)
@@ -146,16 +143,23 @@ class QueuedGrant:
 
         # If each late call kept a thread for its own round trips, the queue would slow down until
         # its calls ran out of `max_hold`. Until a thread has come late, they keep their locks.
-        now = time.monotonic()
-        for other, late_at in self._queue.copy().items():
-            if late_at < now:
-                self._queue.pop(other, None)
-                other._replace_in_background()
+        self._replace_other_late_grants()
 
         renewed = self._replacement.wait()
         if renewed is None:
             raise self.too_late("max_hold")
         self.held = renewed
+
+    def _replace_other_late_grants(self) -> None:
+        # The loop changes the queue meanwhile. Unlike `copy`, `list` cannot be interrupted by that.
+        for other in list(self._queue):
+            if other._has_thread or other._is_late():
+                self._queue.pop(other, None)
+                other._replace_in_background()
+            elif other._options.max_hold == self._options.max_hold:
+                # The rest are younger, so only one with a shorter `max_hold` can be late. The first
+                # of those to get a thread will find the others.
+                return
 
     def _replace_in_background(self) -> None:
         with self._mutex:
