@@ -156,7 +156,7 @@ class QueuedGrant:
             if other._has_thread or other._is_late():
                 self._queue.pop(other, None)
                 other._replace_in_background()
-            elif other._options.max_hold == self._options.max_hold:
+            elif not self._is_too_old(other.held):
                 # The rest are younger, so only one with a shorter `max_hold` can be late. The first
                 # of those to get a thread will find the others.
                 return
@@ -178,8 +178,12 @@ class QueuedGrant:
         return self._is_late() and self.held.is_valid and not self.held.is_revoked
 
     def _is_late(self) -> bool:
+        return self._is_too_old(self.held)
+
+    def _is_too_old(self, grant: Guard) -> bool:
+        """Returns whether `grant` is older than half of this call's `max_hold`."""
         max_hold = self._options.max_hold
-        return max_hold is not None and self.held._age > max_hold / 2
+        return max_hold is not None and grant._age > max_hold / 2
 
     def max_hold_left(self) -> float | None:
         max_hold = self._options.max_hold
