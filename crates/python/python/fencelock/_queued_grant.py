@@ -157,8 +157,8 @@ class QueuedGrant:
                 self._queue.pop(other, None)
                 other._replace_in_background()
             elif not self._is_too_old(other.held):
-                # The rest are younger, so only one with a shorter `max_hold` can be late. The first
-                # of those to get a thread will find the others.
+                # The rest are younger, so only one with a shorter `max_hold` can be late. Such a
+                # call searches again when it gets a thread.
                 return
 
     def _replace_in_background(self) -> None:
