@@ -11,7 +11,8 @@ import pytest
 from asgiref.sync import sync_to_async
 
 from fencelock import Guard, Lock
-from support import LIMIT, eventually_async
+from fencelock.testing import TestStore
+from support import LIMIT, LONG_TTL, eventually_async
 
 KINDS = {
     "mutex": lambda locks, name, **options: locks.lock(name, **options),
@@ -73,3 +74,21 @@ def first_grants_are_old(seconds: float, count: int = 1) -> Iterator[list[Guard]
 
     with mock.patch.object(Guard, "_age", property(age)):
         yield guards
+
+
+def check_cancellation_during_an_outage(store: TestStore, lock: Lock) -> None:
+    """Checks that a thread stops waiting for a new grant. `lock` has a `max_hold` of `LONG_TTL`."""
+
+    async def main(guards: list[Guard]) -> None:
+        executor = HeldExecutor()
+        call = await executor.queue(lock, must_not_run, None)
+
+        with store.outage():
+            executor.free()
+            await eventually_async(lambda: not guards[0].is_valid)
+
+            call.cancel()
+            await asyncio.wait_for(asyncio.to_thread(int), LIMIT)
+
+    with first_grants_are_old(LONG_TTL * 0.6) as guards:
+        asyncio.run(main(guards))

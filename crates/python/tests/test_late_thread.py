@@ -20,6 +20,7 @@ from held_executor import (
     KINDS,
     VIAS,
     HeldExecutor,
+    check_cancellation_during_an_outage,
     first_grants_are_old,
     must_not_run,
     with_each_via,
@@ -341,19 +342,7 @@ def test_late_call_waits_for_a_stalled_server(kind: str) -> None:
 
 
 def test_cancellation_during_an_outage_frees_the_thread(store: TestStore, job: Lock) -> None:
-    async def main(guards: list[Guard]) -> None:
-        executor = HeldExecutor()
-        call = await executor.queue(job, must_not_run, None)
-
-        with store.outage():
-            executor.free()
-            await eventually_async(lambda: not guards[0].is_valid)
-
-            call.cancel()
-            await asyncio.wait_for(asyncio.to_thread(int), LIMIT)
-
-    with first_grants_are_old(LONG_TTL * 0.6) as guards:
-        asyncio.run(main(guards))
+    check_cancellation_during_an_outage(store, job)
 
     eventually(lambda: is_free(store))
 

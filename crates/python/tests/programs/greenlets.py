@@ -43,25 +43,11 @@ def main(url: str, name: str, is_patched: bool) -> None:
 def cancel_late_call() -> None:
     """Cancels a `run_in_thread` call whose thread, a greenlet here, is waiting for a new grant."""
     gevent.monkey.patch_all()
-    import asyncio
-
     from fencelock.testing import TestStore
-    from held_executor import HeldExecutor, first_grants_are_old, must_not_run
-    from support import LIMIT, LONG_TTL, eventually_async
+    from held_executor import check_cancellation_during_an_outage
+    from support import LONG_TTL
 
     store = TestStore()
     lock = store.client().lock("job", ttl=LONG_TTL, max_hold=LONG_TTL)
 
-    async def cancel(guards: list) -> None:
-        executor = HeldExecutor()
-        call = await executor.queue(lock, must_not_run, None)
-
-        with store.outage():
-            executor.free()
-            await eventually_async(lambda: not guards[0].is_valid)
-
-            call.cancel()
-            await asyncio.wait_for(asyncio.to_thread(int), LIMIT)
-
-    with first_grants_are_old(LONG_TTL * 0.6) as guards:
-        asyncio.run(cancel(guards))
+    check_cancellation_during_an_outage(store, lock)
