@@ -78,7 +78,8 @@ impl Lock {
         // and then never calls `__exit__`. Raising it here leaves only a very short gap.
         let is_python_3_14 = py.version_info() >= (3, 14) && py.version_info() < (3, 15);
         if is_python_3_14 && let Err(pending) = operation::raise_pending(py) {
-            guard.get().abandon_unused();
+            guard.get().mark_unused();
+            guard.get().abandon();
             return Err(pending);
         }
 

@@ -30,7 +30,7 @@ pub(crate) struct Replacement {
 }
 
 impl Replacement {
-    /// Ends `held`, under which no work has run, and starts to acquire `mutex` in its place.
+    /// Ends `held`, which is marked as unused, and starts to acquire `mutex` in its place.
     pub(crate) fn start(
         held: &Bound<'_, Guard>,
         session: Arc<Session>,
@@ -62,10 +62,7 @@ impl Replacement {
         let origin = origin.clone();
         let min_hold_on_error = *min_hold_on_error;
         let operation = Operation::new(py, replace, move |py, granted| match granted {
-            Ok((session, lease)) => {
-                lease.set_unused(false);
-                session.guard(class.bind(py), lease, origin, min_hold_on_error)
-            }
+            Ok((session, lease)) => session.guard(class.bind(py), lease, origin, min_hold_on_error),
             Err(busy) if busy.is_wait_expired() => Ok(py.None()),
             Err(failure) => Err(error::convert(py, &failure)),
         })?;
@@ -102,13 +99,9 @@ struct FirstGrant {
 }
 
 impl FirstGrant {
-    /// Ends `lease` for its holder, and waives its `min_hold`.
+    /// Ends `lease` for its holder.
     fn take(lease: &Lease) -> Self {
         let valid_until = rt::boottime_now().saturating_add(lease.validity_left());
-        if let Some(view) = lease.view() {
-            view.waive_min_hold();
-        }
-
         Self { holding: lease.release(), valid_until }
     }
 

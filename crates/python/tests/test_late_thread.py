@@ -347,6 +347,39 @@ def test_cancellation_during_an_outage_frees_the_thread(store: TestStore, job: L
     eventually(lambda: is_free(store))
 
 
+@with_each_via
+def test_close_releases_the_lock_of_a_queued_call_despite_min_hold(
+    store: TestStore, via: Callable
+) -> None:
+    locks = store.client()
+    lock = locks.lock("job", ttl=LONG_TTL, min_hold=LONG_TTL)
+
+    async def main() -> None:
+        executor = HeldExecutor()
+        call = await executor.queue(lock, must_not_run, via)
+        await locks.close_async()
+
+        executor.free()
+        await call
+
+    with pytest.raises(fencelock.Lost) as kept:
+        asyncio.run(main())
+
+    assert kept.value.reason == "closed"
+    assert is_free(store)
+
+
+@pytest.mark.parametrize("share", [0.4, 0.6], ids=["first_grant", "second_grant"])
+def test_close_keeps_the_min_hold_of_work_that_has_begun(store: TestStore, share: float) -> None:
+    locks = store.client()
+    lock = locks.lock("job", ttl=LONG_TTL, min_hold=LONG_TTL, max_hold=LONG_TTL)
+
+    with first_grants_are_old(LONG_TTL * share), pytest.raises(fencelock.Lost):
+        asyncio.run(lock.run_in_thread(lambda _: locks.close()))
+
+    assert not is_free(store)
+
+
 def test_close_during_the_second_acquire_is_a_loss(store: TestStore) -> None:
     locks = store.client()
     lock = locks.lock("job", ttl=LONG_TTL, max_hold=LONG_TTL)

@@ -43,6 +43,7 @@ class QueuedGrant:
     """The guard of a call whose function has not begun."""
 
     def __init__(self, lock: Lock, options: Options, held: Guard) -> None:
+        held._mark_unused()
         self.held = held
         self._lock = lock
         self._options = options
@@ -128,7 +129,7 @@ class QueuedGrant:
     def abandon(self) -> None:
         """Releases the lock in the background, whatever its `min_hold`."""
         with self._mutex:
-            self.held._abandon_unused()
+            self.held._abandon()
             if self._replacement is not None:
                 self._replacement.cancel()
 
