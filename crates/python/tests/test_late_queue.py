@@ -46,8 +46,8 @@ class Queue:
         self.first_token = self.token()
         return call
 
-    async def add(self, name: str, work: Callable) -> asyncio.Task:
-        return await self._executor.queue(self.locks.lock(name, **OPTIONS), work, None)
+    async def add(self, name: str, work: Callable, **options: float) -> asyncio.Task:
+        return await self._executor.queue(self.locks.lock(name, **OPTIONS | options), work, None)
 
     def free_the_thread(self) -> None:
         self._executor.free()
@@ -157,6 +157,24 @@ def test_next_late_thread_replaces_a_grant_that_has_become_late_since(queue: Que
         assert await third > first_token
 
     with first_grants_are_old(LATE, count=2), ExitStack() as stack:
+        asyncio.run(main(stack))
+
+
+def test_late_call_behind_one_with_a_longer_max_hold_gets_a_new_grant(queue: Queue) -> None:
+    async def main(stack: ExitStack) -> None:
+        second = await queue.fill(fencing_token, max_hold=10 * LONG_TTL)
+
+        stack.enter_context(first_grants_are_old(LATE / 2))
+        third = await queue.add("third", fencing_token, max_hold=LONG_TTL / 2, min_hold=1)
+        first_token = queue.token("third")
+
+        async with queue.first_call_working():
+            await eventually_async(lambda: queue.token("third") not in (None, first_token))
+
+        assert await second == queue.first_token
+        assert await third > first_token
+
+    with first_grants_are_old(LATE, count=1), ExitStack() as stack:
         asyncio.run(main(stack))
 
 

@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import threading
+import time
 import weakref
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._arguments import Options
+from ._deadline_queue import DeadlineQueue
 from ._errors import Closed, Lost
 
 if TYPE_CHECKING:
@@ -33,9 +36,9 @@ _OPTION_OF_REASON = {"max_hold": "max_hold", "no_progress": "progress_within"}
 # A replacement in progress stops the clock of its call, which must not then poll at a high rate.
 _MIN_PAUSE = 0.05
 
-# Each loop's calls that may need a replacement, oldest first. Threads look for the late ones
-# themselves, because the loop may be blocked.
-_queue_of_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, dict[QueuedGrant, None]]
+# Each loop's calls that may need a replacement, by the time at which they become late. Threads look
+# for the late ones themselves, because the loop may be blocked.
+_queue_of_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, DeadlineQueue[QueuedGrant]]
 _queue_of_loop = weakref.WeakKeyDictionary()
 
 
@@ -47,7 +50,7 @@ class QueuedGrant:
         self.held = held
         self._lock = lock
         self._options = options
-        self._queue = _queue_of_loop.setdefault(asyncio.get_running_loop(), {})
+        self._queue = _queue_of_loop.setdefault(asyncio.get_running_loop(), DeadlineQueue())
 
         # The mutex lets another call's thread start the replacement. It is reentrant, because the
         # garbage collector can call `abandon` on a thread that has it.
@@ -65,13 +68,12 @@ class QueuedGrant:
         if limit is None:
             return None
 
-        if self._options.max_hold is not None:
-            self._queue[self] = None
-
+        late_at = time.monotonic() + self._time_until_late()
+        key = self._queue.add(self, late_at)
         try:
             return await self._wait_within(limit, submission)
         finally:
-            self._queue.pop(self, None)
+            self._queue.discard(key)
 
     async def _wait_within(self, limit: _Limit, submission: asyncio.Future[Any]) -> str | None:
         progress_within = self._options.progress_within
@@ -152,15 +154,9 @@ class QueuedGrant:
         self.held = renewed
 
     def _replace_other_late_grants(self) -> None:
-        # The loop changes the queue meanwhile. Unlike `copy`, `list` cannot be interrupted by that.
-        for other in list(self._queue):
-            if other._has_thread or other._is_late():
-                self._queue.pop(other, None)
-                other._replace_in_background()
-            elif not self._is_too_old(other.held):
-                # The rest are younger, so only one with a shorter `max_hold` can be late. Such a
-                # call searches again when it gets a thread.
-                return
+        # A call that has a thread may have its new grant too, and must not hide those behind it.
+        while other := self._queue.pop_if(lambda call: call._has_thread or call._is_late()):
+            other._replace_in_background()
 
     def _replace_in_background(self) -> None:
         with self._mutex:
@@ -179,12 +175,11 @@ class QueuedGrant:
         return self._is_late() and self.held.is_valid and not self.held.is_revoked
 
     def _is_late(self) -> bool:
-        return self._is_too_old(self.held)
+        return self._time_until_late() < 0
 
-    def _is_too_old(self, grant: Guard) -> bool:
-        """Returns whether `grant` is older than half of this call's `max_hold`."""
+    def _time_until_late(self) -> float:
         max_hold = self._options.max_hold
-        return max_hold is not None and grant._age > max_hold / 2
+        return math.inf if max_hold is None else max_hold / 2 - self.held._age
 
     def max_hold_left(self) -> float | None:
         max_hold = self._options.max_hold
