@@ -11,6 +11,7 @@ import pytest
 from asgiref.sync import sync_to_async
 
 from fencelock import Guard, Lock
+from fencelock._queued_grant import QueuedGrant
 from fencelock.testing import TestStore
 from support import LIMIT, LONG_TTL, eventually_async
 
@@ -59,6 +60,16 @@ def must_not_run(held: Guard) -> None:
 
 @contextmanager
 def first_grants_are_old(seconds: float, count: int = 1) -> Iterator[list[Guard]]:
+    """Works like `first_grants_arrive_old`, as if the time had passed in the executor's queue."""
+    with (
+        mock.patch.object(QueuedGrant, "_replace_if_late_on_arrival"),
+        first_grants_arrive_old(seconds, count) as guards,
+    ):
+        yield guards
+
+
+@contextmanager
+def first_grants_arrive_old(seconds: float, count: int = 1) -> Iterator[list[Guard]]:
     """Adds to the age of the first `count` guards that are asked for it, and yields those."""
     real_age = Guard._age
     guards: list[Guard] = []

@@ -16,7 +16,13 @@ import pytest
 import fencelock
 from fencelock import Client, Guard, Lock
 from fencelock.testing import TestStore
-from held_executor import HeldExecutor, first_grants_are_old, must_not_run, with_each_via
+from held_executor import (
+    HeldExecutor,
+    first_grants_are_old,
+    first_grants_arrive_old,
+    must_not_run,
+    with_each_via,
+)
 from support import LIMIT, LONG_TTL, eventually, eventually_async, waiting
 
 OPTIONS = {"ttl": LONG_TTL, "min_hold": LONG_TTL, "max_hold": LONG_TTL}
@@ -194,6 +200,42 @@ def test_blocked_loop_does_not_delay_a_replacement(queue: Queue) -> None:
 
     with first_grants_are_old(LATE, count=2):
         asyncio.run(main())
+
+
+@with_each_via
+def test_call_that_arrives_late_needs_no_thread_for_its_new_grant(
+    queue: Queue, via: Callable
+) -> None:
+    async def main(guards: list[Guard]) -> None:
+        executor = HeldExecutor()
+        call = await executor.queue(queue.locks.lock("job", **OPTIONS), fencing_token, via)
+        first_token = guards[0].fencing_token
+
+        try:
+            assert not guards[0].is_valid
+            await eventually_async(lambda: queue.token() not in (None, first_token))
+            second_token = queue.token()
+        finally:
+            executor.free()
+
+        assert await call == second_token
+
+    with first_grants_arrive_old(LATE) as guards:
+        asyncio.run(main(guards))
+
+
+def test_call_that_arrives_in_time_keeps_its_grant(queue: Queue) -> None:
+    async def main() -> int:
+        executor = HeldExecutor()
+        call = await executor.queue(queue.locks.lock("job", **OPTIONS), fencing_token, None)
+
+        executor.free()
+        return await call
+
+    with first_grants_arrive_old(LONG_TTL * 0.4) as guards:
+        token = asyncio.run(main())
+
+    assert token == guards[0].fencing_token
 
 
 def test_call_that_is_not_late_keeps_its_grant(queue: Queue) -> None:

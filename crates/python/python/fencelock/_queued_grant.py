@@ -71,9 +71,15 @@ class QueuedGrant:
         late_at = time.monotonic() + self._time_until_late()
         key = self._queue.add(self, late_at)
         try:
+            self._replace_if_late_on_arrival()
             return await self._wait_within(limit, submission)
         finally:
             self._queue.discard(key)
+
+    def _replace_if_late_on_arrival(self) -> None:
+        # After a blocked loop, a late call can join the queue when every thread has searched it.
+        # Its grant could end before the next search.
+        self._replace_in_background()
 
     async def _wait_within(self, limit: _Limit, submission: asyncio.Future[Any]) -> str | None:
         progress_within = self._options.progress_within
