@@ -153,10 +153,15 @@ impl Client {
             mode: Mode::Exclusive,
         };
 
-        let adopt = lease::adopt(session.client.clone(), ticket);
+        let process = Process::current(py);
+        let adopt = async move {
+            let adopted = lease::adopt(session.client.clone(), ticket).await;
+            adopted.map(|grant| (session.lease(process, key, grant), session))
+        };
+
         Operation::new(py, adopt, move |py, adopted| {
-            let grant = adopted.map_err(|failure| error::convert(py, &failure))?;
-            let lease = session.lease(Process::current(py), key, grant);
+            let (lease, session) = adopted.map_err(|failure| error::convert(py, &failure))?;
+            lease.set_unused(false);
             session.guard(kind.bind(py), lease, origin, true)
         })
     }

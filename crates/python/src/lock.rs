@@ -152,17 +152,21 @@ impl Lock {
         let key = key.clone();
         let min_hold_on_error = options.min_hold_on_error;
 
+        let process = Process::current(py);
         let mode = key.mode;
         let acquire = async move {
-            if is_waiting {
-                return lease::acquire(mutex, mode).await;
-            }
-            mutex.client().retry_first_call(|| lease::acquire(mutex.clone(), mode)).await
+            let granted = if is_waiting {
+                lease::acquire(mutex, mode).await
+            } else {
+                mutex.client().retry_first_call(|| lease::acquire(mutex.clone(), mode)).await
+            };
+
+            granted.map(|grant| (session.lease(process, key, grant), session))
         };
 
         Operation::new(py, acquire, move |py, granted| match granted {
-            Ok(grant) => {
-                let lease = session.lease(Process::current(py), key, grant);
+            Ok((lease, session)) => {
+                lease.set_unused(false);
                 session.guard(class.bind(py), lease, origin, min_hold_on_error)
             }
             Err(busy) if once && busy.is_wait_expired() => Ok(py.None()),

@@ -47,22 +47,18 @@ impl Replacement {
         let first = FirstGrant::take(lease);
         let replace = async move {
             let granted = first.replace(mutex, key.mode).await;
-
-            // The lease may wait long for its thread, so `close` must already know it.
-            let lease = granted.map(|grant| session.lease(process, key, grant));
-            if let Ok(lease) = &lease {
-                lease.set_unused(true);
-            }
+            let leased = granted.map(|grant| (session.lease(process, key, grant), session));
 
             end.get_or_init(rt::boottime_now);
-            lease.map(|lease| (session, lease))
+            leased
         };
 
         let class = held.get_type().into_any().unbind();
         let origin = origin.clone();
         let min_hold_on_error = *min_hold_on_error;
         let operation = Operation::new(py, replace, move |py, granted| match granted {
-            Ok((session, lease)) => session.guard(class.bind(py), lease, origin, min_hold_on_error),
+            // The lease stays unused until its block begins.
+            Ok((lease, session)) => session.guard(class.bind(py), lease, origin, min_hold_on_error),
             Err(busy) if busy.is_wait_expired() => Ok(py.None()),
             Err(failure) => Err(error::convert(py, &failure)),
         })?;
