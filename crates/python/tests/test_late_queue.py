@@ -224,6 +224,43 @@ def test_call_that_arrives_late_needs_no_thread_for_its_new_grant(
         asyncio.run(main(guards))
 
 
+def test_call_that_arrives_late_runs_nothing_if_a_waiter_takes_its_lock(
+    store: TestStore, queue: Queue
+) -> None:
+    async def main(rival: Client) -> None:
+        with store.hold("job"):
+            call = asyncio.create_task(
+                queue.locks.lock("job", **OPTIONS).run_in_thread(must_not_run)
+            )
+            await eventually_async(lambda: waiting(rival, "job") == 1)
+
+            waiter = asyncio.create_task(rival.lock("job", wait=LIMIT).acquire_async())
+            await eventually_async(lambda: waiting(rival, "job") == 2)
+
+        async with await waiter:
+            await call
+
+    with first_grants_arrive_old(LATE), pytest.raises(fencelock.Lost, match="nothing ran"):
+        asyncio.run(main(store.client()))
+
+
+def test_cancellation_releases_the_new_grant_of_a_call_that_arrived_late(queue: Queue) -> None:
+    async def main(guards: list[Guard]) -> None:
+        executor = HeldExecutor()
+        call = await executor.queue(queue.locks.lock("job", **OPTIONS), must_not_run, None)
+
+        try:
+            await eventually_async(lambda: queue.token() not in (None, guards[0].fencing_token))
+
+            call.cancel()
+            await eventually_async(queue.is_free)
+        finally:
+            executor.free()
+
+    with first_grants_arrive_old(LATE) as guards:
+        asyncio.run(main(guards))
+
+
 def test_call_that_arrives_in_time_keeps_its_grant(queue: Queue) -> None:
     async def main() -> int:
         executor = HeldExecutor()

@@ -369,15 +369,19 @@ def test_close_releases_the_lock_of_a_queued_call_despite_min_hold(
     assert is_free(store)
 
 
-@pytest.mark.parametrize("share", [0.4, 0.6], ids=["first_grant", "second_grant"])
-def test_close_keeps_the_min_hold_of_work_that_has_begun(store: TestStore, share: float) -> None:
+@pytest.mark.parametrize(("share", "is_replaced"), [(0.4, False), (0.6, True)])
+def test_close_keeps_the_min_hold_of_work_that_has_begun(
+    store: TestStore, share: float, is_replaced: bool
+) -> None:
     locks = store.client()
     lock = locks.lock("job", ttl=LONG_TTL, min_hold=LONG_TTL, max_hold=LONG_TTL)
 
-    with first_grants_are_old(LONG_TTL * share), pytest.raises(fencelock.Lost):
+    with first_grants_are_old(LONG_TTL * share) as guards, pytest.raises(fencelock.Lost):
         asyncio.run(lock.run_in_thread(lambda _: locks.close()))
 
-    assert not is_free(store)
+    kept = store.client().inspect("job")
+    assert kept is not None
+    assert (kept.fencing_token > guards[0].fencing_token) == is_replaced
 
 
 def test_close_during_the_second_acquire_is_a_loss(store: TestStore) -> None:
