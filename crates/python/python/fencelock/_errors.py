@@ -46,7 +46,8 @@ class Lost(Error):
     - `clock_step`: The store's clock stepped forward past the end of the lease.
     - `max_hold`: The lock was held for the whole of its `max_hold`, or `run_in_thread` waited for a
       thread for too much of it.
-    - `no_progress`: The holder did not report progress as often as `progress_within` requires.
+    - `no_progress`: The holder did not report progress as often as `progress_within` requires, or
+      `run_in_thread` waited too long for a thread.
     - `closed`: The client was closed.
     - `forked`: This process is a forked child, and the lock belongs to its parent.
     - `fenced`: A row refused the fencing token in a `fenced` block. The guard can still be valid.

@@ -36,8 +36,8 @@ _OPTION_OF_REASON = {"max_hold": "max_hold", "no_progress": "progress_within"}
 # A replacement in progress stops the clock of its call, which must not then poll at a high rate.
 _MIN_PAUSE = 0.05
 
-# Each loop's calls that may need a replacement, by the time at which they become late. Threads look
-# for the late ones themselves, because the loop may be blocked.
+# Each loop's calls that have a limit, by the time at which they become late. Threads look for the
+# late ones themselves, because the loop may be blocked.
 _queue_of_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, DeadlineQueue[QueuedGrant]]
 _queue_of_loop = weakref.WeakKeyDictionary()
 
@@ -52,8 +52,8 @@ class QueuedGrant:
         self._options = options
         self._queue = _queue_of_loop.setdefault(asyncio.get_running_loop(), DeadlineQueue())
 
-        # The mutex lets another call's thread start the replacement. It is reentrant, because the
-        # garbage collector can call `abandon` on a thread that has it.
+        # The mutex lets the loop or another call's thread start the replacement. It is reentrant,
+        # because the garbage collector can call `abandon` on a thread that has it.
         self._mutex = threading.RLock()
         self._has_thread = False
         self._replacement: Replacement | None = None
@@ -151,7 +151,7 @@ class QueuedGrant:
             return
 
         # If each late call kept a thread for its own round trips, the queue would slow down until
-        # its calls ran out of `max_hold`. Until a thread has come late, they keep their locks.
+        # its calls ran out of `max_hold`.
         self._replace_other_late_grants()
 
         renewed = self._replacement.wait()
