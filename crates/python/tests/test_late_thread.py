@@ -162,7 +162,7 @@ def test_only_a_late_call_gets_a_new_grant(
 @with_each_via
 @pytest.mark.parametrize(
     ("options", "reason"),
-    [({"max_hold": 1}, "max_hold"), ({"progress_within": 0.5, "ttl": 1}, "no_progress")],
+    [({"max_hold": 1}, "max_hold"), ({"progress_within": 0.5, "ttl": 5}, "no_progress")],
 )
 def test_call_without_a_thread_ends_with_its_lock(
     store: TestStore, via: Callable, options: dict, reason: str
@@ -367,6 +367,25 @@ def test_close_releases_the_lock_of_a_queued_call_despite_min_hold(
 
     assert kept.value.reason == "closed"
     assert is_free(store)
+
+
+@pytest.mark.parametrize("reason", ["closed", "expired_at_store"])
+def test_call_without_a_thread_reports_an_earlier_loss(store: TestStore, reason: str) -> None:
+    locks = store.client()
+    lock = locks.lock("job", ttl=LONG_TTL, max_hold=LONG_TTL)
+
+    def lose_the_lock(work: Callable) -> Callable:
+        if reason == "closed":
+            locks.close()
+        else:
+            store.lose("job")
+
+        return asyncio.Event().wait
+
+    with first_grants_are_old(LONG_TTL - 3), pytest.raises(fencelock.Lost) as kept:
+        asyncio.run(lock.run_in_thread(must_not_run, via=lose_the_lock))
+
+    assert kept.value.reason == reason
 
 
 @pytest.mark.parametrize(("share", "is_replaced"), [(0.4, False), (0.6, True)])

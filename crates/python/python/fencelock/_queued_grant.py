@@ -128,11 +128,11 @@ class QueuedGrant:
             self.held.report_progress()
         except Lost as loss:
             if loss.reason == "max_hold":
-                raise self.too_late(loss.reason) from None
+                raise self._too_late(loss.reason) from None
             raise
 
         if self._is_late():
-            raise self.too_late("max_hold")
+            raise self._too_late("max_hold")
 
     def abandon(self) -> None:
         """Releases the lock in the background, whatever its `min_hold`."""
@@ -156,7 +156,7 @@ class QueuedGrant:
 
         renewed = self._replacement.wait()
         if renewed is None:
-            raise self.too_late("max_hold")
+            raise self._too_late("max_hold")
         self.held = renewed
 
     def _replace_other_late_grants(self) -> None:
@@ -191,7 +191,18 @@ class QueuedGrant:
         max_hold = self._options.max_hold
         return None if max_hold is None else max_hold - self.held._age
 
-    def too_late(self, reason: str) -> Lost:
+    def error_at_limit(self, reason: str) -> Lost:
+        """Returns the error of a call without a thread, which names any earlier loss."""
+        try:
+            self.held.check()
+        except Lost as loss:
+            # A replacement releases the first grant.
+            if loss.reason != "released" and loss.reason not in _OPTION_OF_REASON:
+                return loss
+
+        return self._too_late(reason)
+
+    def _too_late(self, reason: str) -> Lost:
         option = _OPTION_OF_REASON[reason]
         return self._lost(
             reason,
