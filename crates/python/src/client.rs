@@ -153,15 +153,10 @@ impl Client {
             mode: Mode::Exclusive,
         };
 
-        let process = Process::current(py);
-        let adopt = async move {
-            let adopted = lease::adopt(session.client.clone(), ticket).await;
-            adopted.map(|grant| (session.lease(process, key, grant), session))
-        };
-
+        let adopt = lease::adopt(session.client.clone(), ticket);
         Operation::new(py, adopt, move |py, adopted| {
-            let (lease, session) = adopted.map_err(|failure| error::convert(py, &failure))?;
-            lease.set_unused(false);
+            let grant = adopted.map_err(|failure| error::convert(py, &failure))?;
+            let lease = session.lease(Process::current(py), key, grant);
             session.guard(kind.bind(py), lease, origin, true)
         })
     }

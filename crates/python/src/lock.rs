@@ -152,21 +152,17 @@ impl Lock {
         let key = key.clone();
         let min_hold_on_error = options.min_hold_on_error;
 
-        let process = Process::current(py);
         let mode = key.mode;
         let acquire = async move {
-            let granted = if is_waiting {
-                lease::acquire(mutex, mode).await
-            } else {
-                mutex.client().retry_first_call(|| lease::acquire(mutex.clone(), mode)).await
-            };
-
-            granted.map(|grant| (session.lease(process, key, grant), session))
+            if is_waiting {
+                return lease::acquire(mutex, mode).await;
+            }
+            mutex.client().retry_first_call(|| lease::acquire(mutex.clone(), mode)).await
         };
 
         Operation::new(py, acquire, move |py, granted| match granted {
-            Ok((lease, session)) => {
-                lease.set_unused(false);
+            Ok(grant) => {
+                let lease = session.lease(Process::current(py), key, grant);
                 session.guard(class.bind(py), lease, origin, min_hold_on_error)
             }
             Err(busy) if once && busy.is_wait_expired() => Ok(py.None()),

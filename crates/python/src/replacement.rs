@@ -47,18 +47,22 @@ impl Replacement {
         let first = FirstGrant::take(lease);
         let replace = async move {
             let granted = first.replace(mutex, key.mode).await;
-            let leased = granted.map(|grant| (session.lease(process, key, grant), session));
+
+            // The lease may wait long for its thread, so `close` must already know it.
+            let lease = granted.map(|grant| session.lease(process, key, grant));
+            if let Ok(lease) = &lease {
+                lease.set_unused(true);
+            }
 
             end.get_or_init(rt::boottime_now);
-            leased
+            lease.map(|lease| (session, lease))
         };
 
         let class = held.get_type().into_any().unbind();
         let origin = origin.clone();
         let min_hold_on_error = *min_hold_on_error;
         let operation = Operation::new(py, replace, move |py, granted| match granted {
-            // The lease stays unused until its block begins.
-            Ok((lease, session)) => session.guard(class.bind(py), lease, origin, min_hold_on_error),
+            Ok((session, lease)) => session.guard(class.bind(py), lease, origin, min_hold_on_error),
             Err(busy) if busy.is_wait_expired() => Ok(py.None()),
             Err(failure) => Err(error::convert(py, &failure)),
         })?;

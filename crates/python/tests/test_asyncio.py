@@ -189,30 +189,6 @@ def test_cancelled_grant_ignores_min_hold(
     eventually(lambda: locks.inspect(name) is None)
 
 
-@only_redis
-def test_close_releases_a_grant_that_its_task_has_not_collected(
-    server: Redis, locks: Client, other: Client, name: str
-) -> None:
-    async def main() -> fencelock.Guard:
-        acquire = locks.lock(name, ttl=LONG_TTL, min_hold=LONG_TTL).acquire_async()
-        with server.paused():
-            complete = acquire.send(None)
-        await asyncio.wait([complete])
-        assert other.inspect(name)
-
-        await locks.close_async()
-
-        with pytest.raises(StopIteration) as returned:
-            acquire.send(None)
-        return returned.value.value
-
-    held = asyncio.run(main())
-
-    eventually(lambda: other.inspect(name) is None)
-    with pytest.raises(fencelock.Lost, match="closed"):
-        held.check()
-
-
 @pytest.mark.needs_extended
 def test_random_cancellations_under_contention(locks: Client, other: Client, name: str) -> None:
     inside, chance = [], random.Random(1)
