@@ -271,7 +271,8 @@ def test_late_call_does_not_replace_a_lost_lock(store: TestStore, job: Lock, via
     with first_grants_are_old(LONG_TTL * 0.6), pytest.raises(fencelock.Lost) as kept:
         asyncio.run(main())
 
-    assert kept.value.reason != "max_hold"
+    assert kept.value.reason == "expired_at_store"
+    assert "nothing ran" in str(kept.value)
 
 
 def test_late_call_does_not_replace_a_revoked_lock(store: TestStore, job: Lock) -> None:
@@ -386,6 +387,7 @@ def test_call_without_a_thread_reports_an_earlier_loss(store: TestStore, reason:
         asyncio.run(lock.run_in_thread(must_not_run, via=lose_the_lock))
 
     assert kept.value.reason == reason
+    assert "nothing ran" in str(kept.value)
 
 
 @pytest.mark.parametrize(("share", "is_replaced"), [(0.4, False), (0.6, True)])

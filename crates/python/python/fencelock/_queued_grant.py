@@ -122,17 +122,15 @@ class QueuedGrant:
             self._replace_if_late()
         except Closed:
             # This call had its lock, so it fails as any holder on a closed client does.
-            raise self._lost("closed", "the client was closed, so nothing ran") from None
+            raise self._lost("closed") from None
 
         try:
             self.held.report_progress()
         except Lost as loss:
-            if loss.reason == "max_hold":
-                raise self._too_late(loss.reason) from None
-            raise
+            raise self._lost(loss.reason) from None
 
         if self._is_late():
-            raise self._too_late("max_hold")
+            raise self._lost("max_hold")
 
     def abandon(self) -> None:
         """Releases the lock in the background, whatever its `min_hold`."""
@@ -156,7 +154,7 @@ class QueuedGrant:
 
         renewed = self._replacement.wait()
         if renewed is None:
-            raise self._too_late("max_hold")
+            raise self._lost("max_hold")
         self.held = renewed
 
     def _replace_other_late_grants(self) -> None:
@@ -192,25 +190,25 @@ class QueuedGrant:
         return None if max_hold is None else max_hold - self.held._age
 
     def error_at_limit(self, reason: str) -> Lost:
-        """Returns the error of a call without a thread, which names any earlier loss."""
+        """Returns the error of a call without a thread, whose first grant may have ended sooner."""
         try:
             self.held.check()
         except Lost as loss:
             # A replacement releases the first grant.
-            if loss.reason != "released" and loss.reason not in _OPTION_OF_REASON:
-                return loss
+            if loss.reason != "released":
+                return self._lost(loss.reason)
 
-        return self._too_late(reason)
+        return self._lost(reason)
 
-    def _too_late(self, reason: str) -> Lost:
-        option = _OPTION_OF_REASON[reason]
-        return self._lost(
-            reason,
-            f"the wait for a thread took too long for `{option}`, so nothing ran; try again, and "
-            "check for a full thread pool or a blocked event loop",
-        )
+    def _lost(self, reason: str) -> Lost:
+        if option := _OPTION_OF_REASON.get(reason):
+            explanation = (
+                f"the wait for a thread took too long for `{option}`, so nothing ran; try again, "
+                "and check for a full thread pool or a blocked event loop"
+            )
+        else:
+            explanation = f"the lock ended (`{reason}`) before the work began, so nothing ran"
 
-    def _lost(self, reason: str, explanation: str) -> Lost:
         error = Lost(f"{self.held._key}: lost: {explanation}")
         error.reason = reason
         return error
