@@ -9,6 +9,7 @@ import logging
 import threading
 import weakref
 from collections.abc import Callable, Iterator
+from functools import partial
 
 import pytest
 from asgiref.sync import sync_to_async
@@ -91,3 +92,28 @@ def test_failed_work_of_a_cancelled_call_frees_its_connections(
 
     assert raised is asyncio.CancelledError
     eventually(lambda: not work.connections)
+
+
+def test_failed_work_frees_its_arguments_although_via_keeps_the_call() -> None:
+    """On Python 3.10, `sync_to_async` keeps what it was given until a collection."""
+    lock = TestStore().client().lock("account", max_hold=LIMIT)
+    connections = weakref.WeakSet()
+    kept = []
+
+    def keeping_via(call: Callable) -> Callable:
+        kept.append(call)
+        return partial(asyncio.to_thread, call)
+
+    def fail(held: Guard, positional: Connection, *, keyword: Connection) -> None:
+        connections.update([positional, keyword])
+        raise ValueError("no funds")
+
+    async def main() -> None:
+        with pytest.raises(ValueError, match="no funds"):
+            await lock.run_in_thread(
+                partial(fail, keyword=Connection()), Connection(), via=keeping_via
+            )
+
+    asyncio.run(main())
+
+    eventually(lambda: not connections)
