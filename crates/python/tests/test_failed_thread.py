@@ -14,8 +14,9 @@ from functools import partial
 import pytest
 from asgiref.sync import sync_to_async
 
-from fencelock import Guard
+from fencelock import Guard, Lost
 from fencelock.testing import TestStore
+from held_executor import HeldExecutor
 from support import LIMIT, eventually, eventually_async
 
 
@@ -47,6 +48,14 @@ class FailingWork:
         except BaseException as error:
             return type(error)
         return None
+
+
+class KeepingVia:
+    """Keeps the work, as `sync_to_async` does until a collection on Python 3.10."""
+
+    def __call__(self, work: Callable) -> Callable:
+        self.work = work
+        return partial(asyncio.to_thread, work)
 
 
 @pytest.fixture(autouse=True)
@@ -94,15 +103,10 @@ def test_failed_work_of_a_cancelled_call_frees_its_connections(
     eventually(lambda: not work.connections)
 
 
-def test_failed_work_frees_its_arguments_although_via_keeps_the_call() -> None:
-    """On Python 3.10, `sync_to_async` keeps what it was given until a collection."""
+def test_failed_work_frees_its_arguments_although_via_keeps_it() -> None:
     lock = TestStore().client().lock("account", max_hold=LIMIT)
     connections = weakref.WeakSet()
-    kept = []
-
-    def keeping_via(call: Callable) -> Callable:
-        kept.append(call)
-        return partial(asyncio.to_thread, call)
+    via = KeepingVia()
 
     def fail(held: Guard, positional: Connection, *, keyword: Connection) -> None:
         connections.update([positional, keyword])
@@ -110,9 +114,61 @@ def test_failed_work_frees_its_arguments_although_via_keeps_the_call() -> None:
 
     async def main() -> None:
         with pytest.raises(ValueError, match="no funds"):
-            await lock.run_in_thread(
-                partial(fail, keyword=Connection()), Connection(), via=keeping_via
-            )
+            await lock.run_in_thread(partial(fail, keyword=Connection()), Connection(), via=via)
+
+    asyncio.run(main())
+
+    eventually(lambda: not connections)
+
+
+def test_work_that_lost_its_lock_frees_its_result_although_via_keeps_it() -> None:
+    locks = TestStore().client()
+    connections = weakref.WeakSet()
+    via = KeepingVia()
+
+    def lose_the_lock(held: Guard) -> Connection:
+        own = Connection()
+        connections.add(own)
+
+        locks.close()
+        return own
+
+    async def main() -> None:
+        with pytest.raises(Lost):
+            await locks.lock("account", max_hold=LIMIT).run_in_thread(lose_the_lock, via=via)
+
+    asyncio.run(main())
+
+    eventually(lambda: not connections)
+
+
+@pytest.mark.parametrize("ending", [asyncio.CancelledError, Lost])
+def test_call_that_never_begins_frees_its_arguments_although_via_keeps_it(
+    ending: type[BaseException],
+) -> None:
+    locks = TestStore().client()
+    connections = weakref.WeakSet()
+    via = KeepingVia()
+
+    def work_with_a_connection() -> Callable:
+        given = Connection()
+        connections.add(given)
+        return lambda held: pytest.fail(f"the work ran with {given}")
+
+    async def main() -> None:
+        executor = HeldExecutor()
+        lock = locks.lock("account", max_hold=LIMIT)
+        call = await executor.queue(lock, work_with_a_connection(), via)
+
+        if ending is Lost:
+            locks.close()
+        else:
+            call.cancel()
+        executor.free()
+
+        await asyncio.wait([call])
+        raised = asyncio.CancelledError if call.cancelled() else type(call.exception())
+        assert raised is ending
 
     asyncio.run(main())
 
