@@ -9,6 +9,7 @@ import logging
 import threading
 import weakref
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 
 import pytest
@@ -173,3 +174,38 @@ def test_call_that_never_begins_frees_its_arguments_although_via_keeps_it(
     asyncio.run(main())
 
     eventually(lambda: not connections)
+
+
+def test_arguments_are_freed_on_the_loop_after_their_caller_has_left() -> None:
+    """Their cleanup may use an object that is bound to its thread, as a SQLite connection is."""
+    lock = TestStore().client().lock("account", max_hold=LIMIT)
+    via = KeepingVia()
+    has_begun = threading.Event()
+    may_end = threading.Event()
+    freeing_threads = []
+
+    class Argument:
+        def __del__(self) -> None:
+            freeing_threads.append(threading.current_thread())
+
+    def work(held: Guard, argument: Argument) -> None:
+        has_begun.set()
+        assert may_end.wait(LIMIT)
+
+    async def view() -> None:
+        with suppress(asyncio.CancelledError):
+            await lock.run_in_thread(work, Argument(), via=via)
+
+    async def main() -> None:
+        call = asyncio.create_task(view())
+        await eventually_async(has_begun.is_set)
+        while not call.done():
+            call.cancel()
+            await asyncio.sleep(0)
+
+        may_end.set()
+        await eventually_async(lambda: freeing_threads)
+
+    asyncio.run(main())
+
+    assert freeing_threads == [threading.current_thread()]
