@@ -52,7 +52,7 @@ class FailingWork:
 
 
 class KeepingVia:
-    """Keeps the work, as `sync_to_async` does until a collection on Python 3.10."""
+    """Keeps the work, as `sync_to_async` does until a garbage collection on Python 3.10."""
 
     def __call__(self, work: Callable) -> Callable:
         self.work = work
@@ -150,11 +150,12 @@ def test_call_that_never_begins_frees_its_arguments_although_via_keeps_it(
     locks = TestStore().client()
     connections = weakref.WeakSet()
     via = KeepingVia()
+    used = []
 
     def work_with_a_connection() -> Callable:
         given = Connection()
         connections.add(given)
-        return lambda held: pytest.fail(f"the work ran with {given}")
+        return lambda held: used.append(given)
 
     async def main() -> None:
         executor = HeldExecutor()
@@ -165,6 +166,7 @@ def test_call_that_never_begins_frees_its_arguments_although_via_keeps_it(
             locks.close()
         else:
             call.cancel()
+            await asyncio.wait([call])
         executor.free()
 
         await asyncio.wait([call])
@@ -173,6 +175,7 @@ def test_call_that_never_begins_frees_its_arguments_although_via_keeps_it(
 
     asyncio.run(main())
 
+    assert not used
     eventually(lambda: not connections)
 
 
