@@ -340,6 +340,28 @@ def test_commit_keeps_its_lock_when_the_loop_ends(
     eventually(account.is_free)
 
 
+@pytest.mark.parametrize("recipe", PRODUCT)
+def test_commit_that_outlasts_its_loop_is_no_failure(
+    account: Account, recipe: Recipe, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def commit_after_the_end() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await step_loop()
+            account.may_commit.set()
+
+    async def main() -> asyncio.Task:
+        committer = asyncio.create_task(commit_after_the_end())
+        await account.start_committing(recipe)
+        return committer
+
+    asyncio.run(main())
+
+    assert account.commits == 1
+    assert not caplog.records
+
+
 @beside(shielded_block)
 def test_enclosing_lock_outlasts_the_commit(
     account: Account, recipe: Recipe, is_safe: bool
