@@ -23,6 +23,8 @@ LIMIT = 60
 """The seconds allowed for something that must happen, sized for a loaded machine."""
 LONG_TTL = 600
 """Outlasts any test, so that a leaked lock cannot expire unnoticed."""
+LOOP_STEPS = 20
+"""More steps of an event loop than a cancellation or a grant needs to reach a task."""
 TESTS = Path(__file__).parent
 COMMAND_LINE = os.environ.get("FENCELOCK_BINARY", "fencelock")
 
@@ -40,6 +42,11 @@ async def eventually_async(condition: Callable[[], object]) -> None:
     while not condition():
         assert time.monotonic() < end, "the condition was not met in time"
         await asyncio.sleep(0.005)
+
+
+async def step_loop(steps: int = LOOP_STEPS) -> None:
+    for _ in range(steps):
+        await asyncio.sleep(0)
 
 
 def waiting(locks: fencelock.Client, name: str) -> int:

@@ -15,13 +15,10 @@ from asgiref.sync import async_to_sync, sync_to_async
 
 from fencelock import Guard, Lock
 from fencelock.testing import TestStore
-from support import LIMIT, LONG_TTL, eventually, eventually_async, waiting
+from support import LIMIT, LONG_TTL, LOOP_STEPS, eventually, eventually_async, step_loop, waiting
 
 Work = Callable[[Guard], None]
 Recipe = Callable[[Lock, Work], Awaitable[None]]
-
-LOOP_STEPS = 20
-"""More steps of an event loop than a cancellation or a grant needs to reach any task here."""
 
 
 async def run_in_thread(lock: Lock, work: Work) -> None:
@@ -133,11 +130,6 @@ def use_one_thread() -> ThreadPoolExecutor:
     executor = ThreadPoolExecutor(1)
     asyncio.get_running_loop().set_default_executor(executor)
     return executor
-
-
-async def step_loop(steps: int = LOOP_STEPS) -> None:
-    for _ in range(steps):
-        await asyncio.sleep(0)
 
 
 async def cancel(task: asyncio.Task) -> None:

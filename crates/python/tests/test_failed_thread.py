@@ -17,8 +17,8 @@ from asgiref.sync import sync_to_async
 
 from fencelock import Guard, Lost
 from fencelock.testing import TestStore
-from held_executor import HeldExecutor
-from support import LIMIT, eventually, eventually_async
+from held_executor import HeldExecutor, with_each_via
+from support import LIMIT, eventually, eventually_async, step_loop
 
 
 class Connection:
@@ -212,3 +212,64 @@ def test_arguments_are_freed_on_the_loop_after_their_caller_has_left() -> None:
     asyncio.run(main())
 
     assert freeing_threads == [threading.current_thread()]
+
+
+@with_each_via
+@pytest.mark.parametrize("releases_early", [False, True])
+def test_cancelled_task_that_nobody_awaits_frees_its_arguments(
+    via: Callable | None, releases_early: bool
+) -> None:
+    """Such a task keeps its `CancelledError`, and with it the frames that were waiting."""
+    lock = TestStore().client().lock("account", max_hold=LIMIT)
+    work = FailingWork()
+
+    def release_and_work(held: Guard, given: Connection) -> None:
+        held.release()
+        work(held, given)
+
+    async def main() -> None:
+        function = release_and_work if releases_early else work
+        call = asyncio.create_task(lock.run_in_thread(function, Connection(), via=via))
+        await eventually_async(work.has_begun.is_set)
+
+        call.cancel()
+        if releases_early:
+            await step_loop()
+            call.cancel()
+
+        await step_loop()
+        work.may_fail.set()
+        await eventually_async(lambda: len(asyncio.all_tasks()) == 1)
+
+        assert call.cancelled()
+
+    asyncio.run(main())
+
+    eventually(lambda: not work.connections)
+
+
+@with_each_via
+def test_queued_task_that_nobody_awaits_frees_its_arguments(via: Callable | None) -> None:
+    lock = TestStore().client().lock("account", max_hold=LIMIT)
+    connections = weakref.WeakSet()
+    used = []
+
+    def work_with_a_connection() -> Callable:
+        given = Connection()
+        connections.add(given)
+        return lambda held: used.append(given)
+
+    async def main() -> None:
+        executor = HeldExecutor()
+        call = await executor.queue(lock, work_with_a_connection(), via)
+
+        call.cancel()
+        await asyncio.wait([call])
+        executor.free()
+
+        assert call.cancelled()
+
+    asyncio.run(main())
+
+    assert not used
+    eventually(lambda: not connections)

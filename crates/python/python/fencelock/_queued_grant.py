@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from ._arguments import Options
 from ._deadline_queue import DeadlineQueue
 from ._errors import Closed, Lost
+from ._timed_wait import wait_until_done
 
 if TYPE_CHECKING:
     from ._lock import Guard, Lock
@@ -101,7 +102,7 @@ class QueuedGrant:
                 report_interval = max(progress_within / 2, self._options.ttl / 4)
                 pause = min(pause, report_interval)
 
-            await asyncio.wait([submission], timeout=pause)
+            await wait_until_done(submission, timeout=pause)
 
         return None
 
