@@ -49,6 +49,11 @@ async def step_loop(steps: int = LOOP_STEPS) -> None:
         await asyncio.sleep(0)
 
 
+async def cancel(task: asyncio.Task) -> None:
+    task.cancel()
+    await step_loop()
+
+
 def waiting(locks: fencelock.Client, name: str) -> int:
     holder = locks.inspect(name)
     assert holder is not None

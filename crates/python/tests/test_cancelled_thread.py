@@ -15,7 +15,16 @@ from asgiref.sync import async_to_sync, sync_to_async
 
 from fencelock import Guard, Lock
 from fencelock.testing import TestStore
-from support import LIMIT, LONG_TTL, LOOP_STEPS, eventually, eventually_async, step_loop, waiting
+from support import (
+    LIMIT,
+    LONG_TTL,
+    LOOP_STEPS,
+    cancel,
+    eventually,
+    eventually_async,
+    step_loop,
+    waiting,
+)
 
 Work = Callable[[Guard], None]
 Recipe = Callable[[Lock, Work], Awaitable[None]]
@@ -130,11 +139,6 @@ def use_one_thread() -> ThreadPoolExecutor:
     executor = ThreadPoolExecutor(1)
     asyncio.get_running_loop().set_default_executor(executor)
     return executor
-
-
-async def cancel(task: asyncio.Task) -> None:
-    task.cancel()
-    await step_loop()
 
 
 async def finish_other_tasks() -> None:
@@ -307,10 +311,8 @@ def test_cancellation_does_not_reach_a_coroutine_that_the_work_calls(account: Ac
     assert account.commits == 1
 
 
-@beside(shielded_block)
-def test_commit_keeps_its_lock_when_the_loop_ends(
-    account: Account, recipe: Recipe, is_safe: bool
-) -> None:
+def end_the_loop_under_a_commit(account: Account, recipe: Recipe) -> list[bool]:
+    """Allows the commit once the loop has cancelled its tasks. Returns the lock's validity then."""
     was_locked = []
 
     async def observe_the_end() -> None:
@@ -327,6 +329,14 @@ def test_commit_keeps_its_lock_when_the_loop_ends(
         return observer
 
     asyncio.run(main())
+    return was_locked
+
+
+@beside(shielded_block)
+def test_commit_keeps_its_lock_when_the_loop_ends(
+    account: Account, recipe: Recipe, is_safe: bool
+) -> None:
+    was_locked = end_the_loop_under_a_commit(account, recipe)
 
     assert was_locked == [is_safe]
     eventually(account.is_free)
@@ -336,19 +346,7 @@ def test_commit_keeps_its_lock_when_the_loop_ends(
 def test_commit_that_outlasts_its_loop_is_no_failure(
     account: Account, recipe: Recipe, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def commit_after_the_end() -> None:
-        try:
-            await asyncio.Event().wait()
-        finally:
-            await step_loop()
-            account.may_commit.set()
-
-    async def main() -> asyncio.Task:
-        committer = asyncio.create_task(commit_after_the_end())
-        await account.start_committing(recipe)
-        return committer
-
-    asyncio.run(main())
+    end_the_loop_under_a_commit(account, recipe)
 
     assert account.commits == 1
     assert not caplog.records

@@ -18,7 +18,7 @@ from asgiref.sync import sync_to_async
 from fencelock import Guard, Lost
 from fencelock.testing import TestStore
 from held_executor import HeldExecutor, with_each_via
-from support import LIMIT, eventually, eventually_async, step_loop
+from support import LIMIT, cancel, eventually, eventually_async
 
 
 class Connection:
@@ -49,6 +49,19 @@ class FailingWork:
         except BaseException as error:
             return type(error)
         return None
+
+
+class QueuedWork:
+    """Makes functions that must not run, each with the only reference to a connection."""
+
+    def __init__(self) -> None:
+        self.connections: weakref.WeakSet[Connection] = weakref.WeakSet()
+        self.used: list[Connection] = []
+
+    def new_function(self) -> Callable:
+        given = Connection()
+        self.connections.add(given)
+        return lambda held: self.used.append(given)
 
 
 class KeepingVia:
@@ -148,19 +161,13 @@ def test_call_that_never_begins_frees_its_arguments_although_via_keeps_it(
     ending: type[BaseException],
 ) -> None:
     locks = TestStore().client()
-    connections = weakref.WeakSet()
+    work = QueuedWork()
     via = KeepingVia()
-    used = []
-
-    def work_with_a_connection() -> Callable:
-        given = Connection()
-        connections.add(given)
-        return lambda held: used.append(given)
 
     async def main() -> None:
         executor = HeldExecutor()
         lock = locks.lock("account", max_hold=LIMIT)
-        call = await executor.queue(lock, work_with_a_connection(), via)
+        call = await executor.queue(lock, work.new_function(), via)
 
         if ending is Lost:
             locks.close()
@@ -175,8 +182,8 @@ def test_call_that_never_begins_frees_its_arguments_although_via_keeps_it(
 
     asyncio.run(main())
 
-    assert not used
-    eventually(lambda: not connections)
+    assert not work.used
+    eventually(lambda: not work.connections)
 
 
 def test_arguments_are_freed_on_the_loop_after_their_caller_has_left() -> None:
@@ -232,12 +239,10 @@ def test_cancelled_task_that_nobody_awaits_frees_its_arguments(
         call = asyncio.create_task(lock.run_in_thread(function, Connection(), via=via))
         await eventually_async(work.has_begun.is_set)
 
-        call.cancel()
+        await cancel(call)
         if releases_early:
-            await step_loop()
-            call.cancel()
+            await cancel(call)
 
-        await step_loop()
         work.may_fail.set()
         await eventually_async(lambda: len(asyncio.all_tasks()) == 1)
 
@@ -251,17 +256,11 @@ def test_cancelled_task_that_nobody_awaits_frees_its_arguments(
 @with_each_via
 def test_queued_task_that_nobody_awaits_frees_its_arguments(via: Callable | None) -> None:
     lock = TestStore().client().lock("account", max_hold=LIMIT)
-    connections = weakref.WeakSet()
-    used = []
-
-    def work_with_a_connection() -> Callable:
-        given = Connection()
-        connections.add(given)
-        return lambda held: used.append(given)
+    work = QueuedWork()
 
     async def main() -> None:
         executor = HeldExecutor()
-        call = await executor.queue(lock, work_with_a_connection(), via)
+        call = await executor.queue(lock, work.new_function(), via)
 
         call.cancel()
         await asyncio.wait([call])
@@ -271,5 +270,5 @@ def test_queued_task_that_nobody_awaits_frees_its_arguments(via: Callable | None
 
     asyncio.run(main())
 
-    assert not used
-    eventually(lambda: not connections)
+    assert not work.used
+    eventually(lambda: not work.connections)
