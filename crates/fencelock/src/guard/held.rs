@@ -110,6 +110,45 @@ impl Held {
         self.cell.limits.waive_min_hold();
     }
 
+    /// Puts off `max_hold` and `progress_within` by `span`, for a binding whose work begins after
+    /// the grant. Call this once, at the grant, and `start_limits` within `span`.
+    #[doc(hidden)]
+    pub fn defer_limits(&self, span: Duration) {
+        self.change_limits(|cell| cell.defer_limits(span));
+    }
+
+    /// Counts the limits that `defer_limits` has put off from now. This never moves the end of
+    /// `max_hold` later.
+    #[doc(hidden)]
+    pub fn start_limits(&self) {
+        self.change_limits(LeaseCell::start_limits);
+    }
+
+    fn change_limits(&self, change: impl FnOnce(&LeaseCell)) {
+        // A forked child must not use the parent's mutexes or its keeper.
+        if self.cell.is_forked() {
+            return;
+        }
+
+        change(&self.cell);
+        // The keeper's timer depends on the limits: it plans no renewal for a lease at its limit.
+        self.context.keeper.reschedule(&self.cell);
+    }
+
+    /// Returns `true` if the grant arrived over half a term ago, and less than half of the term is
+    /// left. A binding must not begin work then. A lease that has ended is not about to expire.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_about_to_expire(&self) -> bool {
+        self.cell.is_about_to_expire()
+    }
+
+    /// Waits while `is_about_to_expire` is true.
+    #[doc(hidden)]
+    pub async fn renewed_or_ended(&self) {
+        self.cell.renewed_or_ended().await;
+    }
+
     /// Works like [`Guard::detach`](crate::Guard::detach), for a binding whose work is suspended.
     /// Whatever the result, the binding must then drop its `run` without polling it.
     #[doc(hidden)]

@@ -442,7 +442,7 @@ impl Guard {
     /// clock](crate::Client::clock), or `None` if it is not set.
     #[must_use]
     pub fn max_hold_end(&self) -> Option<Moment> {
-        let end = self.cell.limits.limit;
+        let end = self.cell.limits.max_hold_end();
         if end == Moment::NEVER { None } else { Some(end) }
     }
 

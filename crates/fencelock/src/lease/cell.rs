@@ -123,7 +123,7 @@ impl LeaseCell {
         };
 
         let limits = HoldLimits::new(info.policy, grant.since(), answered);
-        let lease = lease.limited(limits.limit);
+        let lease = lease.limited(limits.max_hold_end());
         let granted = grant.claim.unwrap_or(left);
         let store_end = store_end(drift, granted, answered);
 

@@ -1,6 +1,7 @@
 //! The in-memory state of one lease. This layer sends no requests.
 
 mod cell;
+mod deferral;
 mod grant;
 mod local_pass;
 pub(crate) mod policy;

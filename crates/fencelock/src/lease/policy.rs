@@ -35,8 +35,9 @@ pub(crate) struct HoldLimits {
     answered: Moment,
     /// The end of `min_hold` in nanoseconds, or `START` while it does not apply.
     min_hold_end: AtomicU64,
-    /// Validity never goes beyond this.
-    pub(crate) limit: Moment,
+    max_hold: Option<Duration>,
+    /// The end of `max_hold` in nanoseconds. It changes only under the lease's mutex.
+    max_hold_end: AtomicU64,
     progress_within: Option<Duration>,
     unattended: bool,
     reported: AtomicU64,
@@ -54,13 +55,38 @@ impl HoldLimits {
             min_hold: policy.min_hold,
             answered,
             min_hold_end: AtomicU64::new(Moment::START.as_nanos()),
-            limit: policy.max_hold.map_or(Moment::NEVER, |most| since.saturating_add(most)),
+            max_hold: policy.max_hold,
+            max_hold_end: AtomicU64::new(end_of(policy.max_hold, since).as_nanos()),
             progress_within: policy.progress_within,
             unattended: policy.unattended,
             reported: AtomicU64::new(answered.as_nanos()),
             stalled: AtomicBool::new(false),
             listens: AtomicBool::new(false),
         }
+    }
+
+    /// Returns when the client learned of the grant.
+    pub(super) const fn answered(&self) -> Moment {
+        self.answered
+    }
+
+    /// Returns the time beyond which validity never goes.
+    pub(crate) fn max_hold_end(&self) -> Moment {
+        Moment::from_nanos(self.max_hold_end.load(Ordering::Acquire))
+    }
+
+    /// Counts `max_hold` and `progress_within` from `latest_start`, which is in the future.
+    pub(super) fn defer(&self, latest_start: Moment) {
+        let end = end_of(self.max_hold, latest_start);
+        self.max_hold_end.store(end.as_nanos(), Ordering::Release);
+        self.reported.store(latest_start.as_nanos(), Ordering::SeqCst);
+    }
+
+    /// Counts deferred limits from `now`. This never moves the end of `max_hold` later.
+    pub(super) fn start(&self, now: Moment) {
+        let end = end_of(self.max_hold, now);
+        self.max_hold_end.fetch_min(end.as_nanos(), Ordering::AcqRel);
+        self.reported.store(now.as_nanos(), Ordering::SeqCst);
     }
 
     /// Returns the end of `min_hold`, or `START` if it does not apply.
@@ -80,7 +106,7 @@ impl HoldLimits {
         }
 
         // The later start must not keep the lock beyond `max_hold`.
-        let from_start = start.saturating_add(self.min_hold).min(self.limit);
+        let from_start = start.saturating_add(self.min_hold).min(self.max_hold_end());
         let from_grant = self.answered.saturating_add(self.min_hold);
         let end = from_start.max(from_grant);
         self.min_hold_end.store(end.as_nanos(), Ordering::Release);
@@ -123,10 +149,18 @@ impl HoldLimits {
 
     /// Caps `ttl` at the time left until `max_hold`.
     pub(crate) fn cut(&self, ttl: Ttl, drift: Drift, now: Moment) -> Ttl {
-        if self.limit == Moment::NEVER {
+        let end = self.max_hold_end();
+        if end == Moment::NEVER {
             return ttl;
         }
-        cut(ttl, drift, self.limit.saturating_since(now))
+        cut(ttl, drift, end.saturating_since(now))
+    }
+}
+
+fn end_of(max_hold: Option<Duration>, start: Moment) -> Moment {
+    match max_hold {
+        Some(max_hold) => start.saturating_add(max_hold),
+        None => Moment::NEVER,
     }
 }
 
@@ -183,12 +217,12 @@ mod tests {
             Policy { min_hold: millis(50), max_hold: Some(millis(90)), ..Policy::default() };
         let limits = HoldLimits::new(policy, at(100), at(107));
         limits.apply_min_hold();
-        assert_eq!((limits.min_hold_end(), limits.limit), (at(157), at(190)));
+        assert_eq!((limits.min_hold_end(), limits.max_hold_end()), (at(157), at(190)));
         limits.waive_min_hold();
         assert_eq!(limits.min_hold_end(), Moment::START);
         let limits = HoldLimits::new(Policy::default(), at(100), at(107));
         limits.apply_min_hold();
-        assert_eq!((limits.min_hold_end(), limits.limit), (Moment::START, Moment::NEVER));
+        assert_eq!((limits.min_hold_end(), limits.max_hold_end()), (Moment::START, Moment::NEVER));
     }
 
     #[test]

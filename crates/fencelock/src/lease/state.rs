@@ -156,7 +156,7 @@ impl LeaseCell {
         self.wait_for(|| self.local.is_revoked().then_some(())).await;
     }
 
-    async fn wait_for<T>(&self, check: impl Fn() -> Option<T>) -> T {
+    pub(super) async fn wait_for<T>(&self, check: impl Fn() -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
             rt::pin!(changed);

@@ -10,6 +10,7 @@ mod cancellation;
 mod chosen_tokens;
 mod cluster;
 mod credentials;
+mod deferred_limits;
 mod election;
 mod error_chain;
 mod errors;
