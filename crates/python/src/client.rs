@@ -51,27 +51,19 @@ impl Session {
         Local::new(Process::current(py), Arc::new(session))
     }
 
-    /// Turns a grant into a lease that `close` will end.
-    pub(crate) fn lease(
-        &self,
-        process: &'static Process,
-        key: Key,
-        grant: Unclaimed,
-    ) -> Arc<Lease> {
-        let lease = Arc::new(Lease::new(process, key, grant));
-        lease::remember(&mut locked(&self.leases), &lease);
-        lease
-    }
-
-    /// Returns a guard of `class` for a lease that the line `origin` asked for.
+    /// Returns a guard of `class` for a grant that the line `origin` asked for.
     pub(crate) fn guard(
         &self,
         class: &Bound<'_, PyAny>,
-        lease: Arc<Lease>,
+        key: Key,
+        grant: Unclaimed,
         origin: String,
         min_hold_on_error: bool,
     ) -> PyResult<Py<PyAny>> {
         let py = class.py();
+        let lease = Arc::new(Lease::new(Process::current(py), key, grant));
+        lease::remember(&mut locked(&self.leases), &lease);
+
         let guard = class.call1((Grant { lease, origin, min_hold_on_error },))?;
         // A guard can outlive its client, and its renewals may need a new connection.
         if let Some(source) = self.password_source {
@@ -156,8 +148,7 @@ impl Client {
         let adopt = lease::adopt(session.client.clone(), ticket);
         Operation::new(py, adopt, move |py, adopted| {
             let grant = adopted.map_err(|failure| error::convert(py, &failure))?;
-            let lease = session.lease(Process::current(py), key, grant);
-            session.guard(kind.bind(py), lease, origin, true)
+            session.guard(kind.bind(py), key, grant, origin, true)
         })
     }
 

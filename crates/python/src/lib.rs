@@ -33,7 +33,6 @@ mod package;
 mod password;
 mod platform;
 mod process;
-mod replacement;
 mod settings;
 mod site;
 mod statics;
@@ -52,7 +51,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<operation::Notifier>()?;
     module.add_class::<operation::Operation>()?;
     module.add_class::<password::PasswordRequest>()?;
-    module.add_class::<replacement::Replacement>()?;
     module.add_class::<testing::Connection>()?;
     module.add_class::<testing::TestStore>()?;
 

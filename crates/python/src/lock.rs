@@ -1,7 +1,7 @@
 //! The native half of `fencelock.Lock`: names and options, which any number of threads and tasks
 //! can acquire.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use fencelock::sync::Names;
 use pyo3::{PyTraverseError, PyVisit, exceptions::PyValueError, prelude::*};
@@ -15,8 +15,6 @@ use crate::{
     nesting::{self, Key, Owner},
     operation::{self, Operation},
     options::Options,
-    process::Process,
-    replacement::Replacement,
     site::{self, Site},
     statics::intern,
 };
@@ -53,7 +51,7 @@ impl Lock {
 
     /// Waits for the lock and returns its guard. Raises `Busy` if the wait limit expires.
     fn acquire(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
-        let operation = Self::start_acquire(this, false, None)?;
+        let operation = Self::start_acquire(this, false, None, None)?;
         operation.block(this.py())
     }
 
@@ -61,7 +59,7 @@ impl Lock {
     ///
     /// Keep the guard: `if lock.try_acquire():` discards it, which releases the lock at once.
     fn try_acquire(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
-        let operation = Self::start_acquire(this, true, None)?;
+        let operation = Self::start_acquire(this, true, None, None)?;
         operation.block(this.py())
     }
 
@@ -124,11 +122,13 @@ impl Lock {
         self.blocks.traverse(&visit)
     }
 
-    #[pyo3(name = "_start_acquire")]
+    /// With `defer_limits_by`, the hold limits wait up to that long for the guard's `_start_limits`.
+    #[pyo3(name = "_start_acquire", signature = (once, task, defer_limits_by = None))]
     fn start_acquire(
         this: &Bound<'_, Self>,
         once: bool,
         task: Option<&Bound<'_, PyAny>>,
+        defer_limits_by: Option<f64>,
     ) -> PyResult<Operation> {
         let py = this.py();
         let Self { client, key, options, .. } = this.get();
@@ -154,30 +154,26 @@ impl Lock {
 
         let mode = key.mode;
         let acquire = async move {
-            if is_waiting {
-                return lease::acquire(mutex, mode).await;
+            let granted = if is_waiting {
+                lease::acquire(mutex, mode).await
+            } else {
+                mutex.client().retry_first_call(|| lease::acquire(mutex.clone(), mode)).await
+            };
+
+            // This cannot wait for the caller, whose event loop may be blocked.
+            if let Ok(grant) = &granted
+                && let Some(seconds) = defer_limits_by
+            {
+                grant.defer_limits(Duration::from_secs_f64(seconds));
             }
-            mutex.client().retry_first_call(|| lease::acquire(mutex.clone(), mode)).await
+            granted
         };
 
         Operation::new(py, acquire, move |py, granted| match granted {
-            Ok(grant) => {
-                let lease = session.lease(Process::current(py), key, grant);
-                session.guard(class.bind(py), lease, origin, min_hold_on_error)
-            }
+            Ok(grant) => session.guard(class.bind(py), key, grant, origin, min_hold_on_error),
             Err(busy) if once && busy.is_wait_expired() => Ok(py.None()),
             Err(failure) => Err(error::convert(py, &failure)),
         })
-    }
-
-    /// Releases the unused guard `held`, and tries for a new grant in the background.
-    ///
-    /// On a closed client this raises, and leaves `held` unchanged.
-    #[pyo3(name = "_start_replacement")]
-    fn start_replacement(&self, held: &Bound<'_, Guard>) -> PyResult<Replacement> {
-        let session = self.client.get().session(held.py())?;
-        let mutex = self.options.apply(session.client.mutexes(&self.key.names), true);
-        Replacement::start(held, session, mutex)
     }
 
     /// Keeps the guard of a block that has started.

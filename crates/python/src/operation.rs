@@ -110,11 +110,6 @@ impl Task {
         let listener = state.listener.take();
         drop(state);
 
-        self.notify(listener);
-    }
-
-    /// Wakes the caller that waits for the result.
-    fn notify(&self, listener: Option<(Arc<Completions>, usize)>) {
         match listener {
             Some((completions, key)) => completions.push(key),
             None => self.finished.notify_all(),
@@ -170,23 +165,6 @@ impl Operation {
         Self::run(&this)
     }
 
-    /// Starts the operation on the runtime's thread, for a caller that will `run` it later.
-    pub(crate) fn spawn(&self) {
-        if let Some(task) = self.0.get() {
-            task.wake_by_ref();
-        }
-    }
-
-    /// Works like `cancel`, for an operation that another thread or greenlet may be waiting for.
-    pub(crate) fn interrupt(&self) {
-        let Some(task) = self.0.get() else { return };
-        let mut state = mem::take(&mut *locked(&task.state));
-        let listener = state.listener.take();
-        caller::drop_within(task.runtime, state);
-
-        task.notify(listener);
-    }
-
     fn block_thread(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let task = self.task(py)?;
         let mut is_complete = py.detach(|| {
@@ -216,7 +194,7 @@ impl Operation {
 #[pymethods]
 impl Operation {
     /// Works like `block`, for callers in Python.
-    pub(crate) fn run(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
+    fn run(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
         let py = this.py();
         let result = match gevent::hub(py)? {
             Some(hub) => Package::get()?.wait_on_hub.call1(py, (hub, this)),

@@ -2,18 +2,14 @@
 
 import asyncio
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from unittest import mock
 
 import pytest
 from asgiref.sync import sync_to_async
 
-from fencelock import Guard, Lock
-from fencelock._queued_grant import QueuedGrant
-from fencelock.testing import TestStore
-from support import LIMIT, LONG_TTL, eventually_async
+from fencelock import Client, Guard, Lock, Lost
+from support import LIMIT, eventually_async
 
 KINDS = {
     "mutex": lambda locks, name, **options: locks.lock(name, **options),
@@ -30,13 +26,14 @@ with_each_via = pytest.mark.parametrize("via", VIAS, ids=["default", "asgiref"])
 
 
 class HeldExecutor(ThreadPoolExecutor):
-    """The running loop's default executor, whose only thread is busy until `free`."""
+    """The running loop's default executor, whose threads are busy until `free`."""
 
-    def __init__(self) -> None:
-        super().__init__(1)
+    def __init__(self, threads: int = 1) -> None:
+        super().__init__(threads)
         self._is_free = threading.Event()
         self._queued = 0
-        super().submit(self._is_free.wait, LIMIT)
+        for _ in range(threads):
+            super().submit(self._is_free.wait, LIMIT)
         asyncio.get_running_loop().set_default_executor(self)
 
     def submit(self, *arguments: object) -> object:
@@ -54,52 +51,40 @@ class HeldExecutor(ThreadPoolExecutor):
         self._is_free.set()
 
 
+class Batch:
+    """A call for each kind of lock and each `via`. Each has its own name and its own thread."""
+
+    def __init__(self, locks: Client, name: str, kinds: Iterable[str] = tuple(KINDS)) -> None:
+        self._locks = locks
+        self._cases = {
+            f"{name}:{kind}:{number}": (kind, via)
+            for kind in kinds
+            for number, via in enumerate(VIAS)
+        }
+        self._executor = HeldExecutor(len(self._cases))
+        self.names = list(self._cases)
+        self.calls: list[asyncio.Task] = []
+
+    async def queue(self, work: Callable, **options: float | None) -> None:
+        """Returns once every call has its lock and is waiting for its thread."""
+        for name, (kind, via) in self._cases.items():
+            lock = KINDS[kind](self._locks, name, **options)
+            call = await self._executor.queue(lock, work, via)
+            self.calls.append(call)
+
+    def free(self) -> None:
+        self._executor.free()
+
+    async def errors(self) -> list[BaseException | None]:
+        await asyncio.wait(self.calls)
+        return [call.exception() for call in self.calls]
+
+
+def check_nothing_ran(error: BaseException | None, reason: str) -> None:
+    assert isinstance(error, Lost)
+    assert error.reason == reason
+    assert "nothing ran" in str(error)
+
+
 def must_not_run(held: Guard) -> None:
     pytest.fail("the work ran")
-
-
-@contextmanager
-def first_grants_are_old(seconds: float, count: int = 1) -> Iterator[list[Guard]]:
-    """Works like `first_grants_arrive_old`, as if the time had passed in the executor's queue."""
-    with (
-        mock.patch.object(QueuedGrant, "_replace_if_late_on_arrival"),
-        first_grants_arrive_old(seconds, count) as guards,
-    ):
-        yield guards
-
-
-@contextmanager
-def first_grants_arrive_old(seconds: float, count: int = 1) -> Iterator[list[Guard]]:
-    """Adds to the age of the first `count` guards that are asked for it, and yields those."""
-    real_age = Guard._age
-    guards: list[Guard] = []
-    mutex = threading.Lock()
-
-    def age(held: Guard) -> float:
-        with mutex:
-            if len(guards) < count and held not in guards:
-                guards.append(held)
-
-        added = seconds if held in guards else 0
-        return real_age.__get__(held) + added
-
-    with mock.patch.object(Guard, "_age", property(age)):
-        yield guards
-
-
-def check_cancellation_during_an_outage(store: TestStore, lock: Lock) -> None:
-    """Checks that a thread stops waiting for a new grant. `lock` has a `max_hold` of `LONG_TTL`."""
-
-    async def main(guards: list[Guard]) -> None:
-        executor = HeldExecutor()
-        call = await executor.queue(lock, must_not_run, None)
-
-        with store.outage():
-            executor.free()
-            await eventually_async(lambda: not guards[0].is_valid)
-
-            call.cancel()
-            await asyncio.wait_for(asyncio.to_thread(int), LIMIT)
-
-    with first_grants_are_old(LONG_TTL * 0.6) as guards:
-        asyncio.run(main(guards))

@@ -179,7 +179,8 @@ class Client(_native.Client):
             min_hold_on_error: If `False`, a `with` block that raises an exception releases the
                 lock at once despite `min_hold`, so that a retry can run. After a loss, the
                 minimum can still apply.
-            max_hold: Ends the lock this long after the grant, even if the holder has hung.
+            max_hold: Ends the lock this long after the grant, even if the holder has hung. Under
+                `Lock.run_in_thread`, this and `progress_within` count from the start of the work.
             progress_within: Renews the lock only while the holder calls `Guard.report_progress`
                 at least this often. The grant counts as the first report. Renewal pauses when a
                 report is overdue, and resumes if one arrives while there is still time for a

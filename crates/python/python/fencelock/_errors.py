@@ -44,10 +44,10 @@ class Lost(Error):
     - `released`: The lock has been released, by this guard or with its lease token.
     - `foreign`: The lock's key was overwritten with unrelated data.
     - `clock_step`: The store's clock stepped forward past the end of the lease.
-    - `max_hold`: The lock was held for the whole of its `max_hold`, or `run_in_thread` waited for a
-      thread for too much of it.
+    - `max_hold`: The lock was held for the whole of its `max_hold`, or `run_in_thread` waited that
+      long for a thread.
     - `no_progress`: The holder did not report progress as often as `progress_within` requires, or
-      `run_in_thread` waited too long for a thread.
+      `run_in_thread` waited for a thread for that time plus the TTL.
     - `closed`: The client was closed.
     - `forked`: This process is a forked child, and the lock belongs to its parent.
     - `fenced`: A row refused the fencing token in a `fenced` block. The guard can still be valid.

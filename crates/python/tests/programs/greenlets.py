@@ -40,14 +40,15 @@ def main(url: str, name: str, is_patched: bool) -> None:
     assert gevent.wait(timeout=LIMIT), "the hub still has an active watcher"
 
 
-def cancel_late_call() -> None:
-    """Cancels a `run_in_thread` call whose thread, a greenlet here, is waiting for a new grant."""
+def cancel_overdue_call() -> None:
+    """Cancels a `run_in_thread` call whose thread, a greenlet here, is waiting for a renewal."""
     gevent.monkey.patch_all()
+    import asyncio
+
     from fencelock.testing import TestStore
-    from held_executor import check_cancellation_during_an_outage
-    from support import LONG_TTL
+    from test_overdue_renewal import cancel_during_the_wait
 
-    store = TestStore()
-    lock = store.client().lock("job", ttl=LONG_TTL, max_hold=LONG_TTL)
-
-    check_cancellation_during_an_outage(store, lock)
+    # With gevent's patches on Windows, `asyncio.run` hangs when it shuts its executor down.
+    loop = asyncio.new_event_loop()
+    loop.run_until_complete(cancel_during_the_wait(TestStore(), via=None))
+    loop.close()
