@@ -1,6 +1,8 @@
 """`Client.locked` beside the decorator of a task queue, whose workers call what it registered."""
 
 import functools
+import sys
+import types
 import uuid
 from collections.abc import Callable
 
@@ -77,6 +79,53 @@ def test_locked_below_a_task_is_quiet(
     register(fencelock.connect("memory:").locked("nightly")(report))
 
     assert "put `locked` below" not in caplog.text
+
+
+class AirflowTask:
+    """Stands in for the result of Airflow's `@task`, because Airflow takes 330 MB to install."""
+
+    def __init__(self, function: Callable) -> None:
+        self.function = function
+        functools.update_wrapper(self, function)
+
+    def __call__(self) -> None: ...
+
+
+@pytest.fixture(params=["airflow.decorators.base", "airflow.sdk.bases.decorator"], ids=["2", "3"])
+def airflow(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> types.ModuleType:
+    module = types.ModuleType(request.param)
+    module._TaskDecorator = AirflowTask
+    monkeypatch.setitem(sys.modules, request.param, module)
+    return module
+
+
+@pytest.mark.usefixtures("airflow")
+def test_locked_above_an_airflow_task_warns(
+    report: Callable, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    fencelock.connect("memory:").locked("nightly")(AirflowTask(report))
+
+    assert f"task `{__name__}.{name}`, which workers run without the lock" in caplog.text
+
+
+@pytest.mark.usefixtures("airflow")
+def test_locked_below_an_airflow_task_is_quiet(
+    report: Callable, caplog: pytest.LogCaptureFixture
+) -> None:
+    AirflowTask(fencelock.connect("memory:").locked("nightly")(report))
+
+    assert not caplog.records
+
+
+def test_renamed_airflow_class_costs_only_the_warning(
+    airflow: types.ModuleType, report: Callable, caplog: pytest.LogCaptureFixture
+) -> None:
+    del airflow._TaskDecorator
+
+    locked = fencelock.connect("memory:").locked("nightly")(AirflowTask(report))
+    locked()
+
+    assert not caplog.records
 
 
 def test_direct_call_of_a_wrapped_task_still_has_the_lock() -> None:

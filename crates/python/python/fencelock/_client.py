@@ -302,7 +302,7 @@ class Client(_native.Client):
 
         - Put `locked` below one that registers the function, such as `@app.post` or `@app.task`.
           Above it, the framework calls the function without the lock. A warning is logged only
-          for a task of Celery, Dramatiq or Huey.
+          for a task of Airflow, Celery, Dramatiq or Huey.
         - Above one that supplies an argument, such as a session, pass the name's fields by keyword,
           or name the lock with a function. A positional argument is matched with the wrong
           parameter there, which can lock the wrong name without any error.
