@@ -282,8 +282,8 @@ impl<'a> MissingPermission<'a> {
                 )
             }
             Self::Database => format!(
-                "{at} denies this user access to the database; put a permitted database number in \
-                 the URL, or grant db=N"
+                "{at} denies this user access to the database; grant db=N, or put a permitted \
+                 database number in the URL, the same for every client"
             ),
             Self::Key => {
                 format!("{at} denies this user access to the lock's key; grant the key pattern")

@@ -28,7 +28,8 @@ impl Warning {
             tracing::warn!(
                 store,
                 "maxmemory-policy {policy} can evict a held lock and admit a second holder; set \
-                 maxmemory-policy to noeviction, or keep locks on a separate server"
+                 maxmemory-policy to noeviction, or keep locks on a separate server, the same for \
+                 every client"
             );
         }
     }

@@ -50,7 +50,7 @@ pub(crate) async fn diagnose(store: &dyn Store, executor: &Arc<Executor>, by: Mo
             checks.push(wakeups(store, file, by).await);
         }
         Err(error) => {
-            let fix = "correct this error, or choose another file";
+            let fix = "correct this error, or choose another file, the same for every client";
             checks.push(Check::fail(Check::CONNECTION, error.to_string(), fix));
         }
     }
@@ -63,7 +63,8 @@ fn location(file: &Path) -> Check {
         Ok(Present::File(_)) => "is",
         Ok(Present::Nothing) => "is a new file",
         Err(error) => {
-            return Check::fail("location", error.to_string(), "use a file on a local disk");
+            let fix = "use a file on a local disk, the same for every client";
+            return Check::fail("location", error.to_string(), fix);
         }
     };
 

@@ -209,7 +209,8 @@ fn describe(error: &rusqlite::Error) -> (StoreErrorKind, &'static str) {
         ),
         ffi::SQLITE_NOTADB => (
             StoreErrorKind::Config,
-            "this is not a lock file created by fencelock and was not modified; use another path",
+            "this is not a lock file created by fencelock and was not modified; use another path, \
+             the same for every client",
         ),
         ffi::SQLITE_CORRUPT => (
             StoreErrorKind::Protocol,

@@ -110,7 +110,8 @@ impl Store {
 
         if let Some(prefix) = &settings.key_prefix {
             if self.nodes.iter().any(Node::is_postgres) {
-                let what = "requires a Redis store; on PostgreSQL, add ?schema=NAME to the URL";
+                let what = "requires a Redis store; on PostgreSQL, add ?schema=NAME to the URL, \
+                            the same for every client of these locks";
                 return Err(prefix.origin.fail(what));
             }
             if !self.is_redis() {

@@ -43,7 +43,8 @@ impl ClientBuilder {
     pub(super) fn postgres_store(&self, url: &str) -> Result<PostgresStore, Error> {
         if self.key_prefix.is_some() {
             return Err(Error::config(
-                "a postgres: store has no key prefix; separate locks with ?schema=NAME in the URL",
+                "a postgres: store has no key prefix; separate locks with ?schema=NAME in the \
+                 URL, the same for every client that shares them",
             ));
         }
         self.refuse_redis_settings("postgres")?;

@@ -120,7 +120,7 @@ async fn redis_settings_are_refused() {
     let url = "postgres://app@127.0.0.1:1/db";
     for (builder, expected) in [
         (builder(url).dialect("plain"), "no dialect"),
-        (builder(url).key_prefix("app:"), "?schema=NAME"),
+        (builder(url).key_prefix("app:"), "?schema=NAME in the URL, the same for every client"),
         (builder(url).restart_guard(RestartGuard::Uptime(Duration::from_secs(1))), "restart guard"),
     ] {
         let error = builder.build().unwrap_err();

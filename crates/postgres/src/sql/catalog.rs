@@ -26,8 +26,8 @@ const HAS_COLUMNS: &str = "SELECT string_agg(attname || ' ' || typname, ', ' ORD
 const PUBLICATIONS: &str = "SELECT string_agg(pubname, ', ' ORDER BY pubname) FROM (\
      SELECT pubname FROM pg_publication WHERE puballtables UNION SELECT pubname \
      FROM pg_publication_tables WHERE schemaname = $1::name AND tablename = $2::name) found";
-pub(crate) const PUBLISHED_FIX: &str =
-    "run `fencelock init` on each subscriber, or keep locks in a database that is not published";
+pub(crate) const PUBLISHED_FIX: &str = "run `fencelock init` on each subscriber, or keep locks in a \
+     database that is not published, the same for every client";
 
 /// What the catalog says about the table.
 pub(crate) struct Catalog {
@@ -210,9 +210,11 @@ fn wrong_layout(sql: &Sql, layout: Option<u32>, renamed_key: Option<&str>) -> St
              ALTER TABLE {table} RENAME CONSTRAINT {} TO {KEY_PREFIX}{LAYOUT}",
             quote(key)
         ),
+        // `pg_restore` adds primary keys only after all the data.
         (None, None) => format!(
-            "{table} is not a Fencelock table, because it has no primary key named \
-             {KEY_PREFIX}{LAYOUT}; choose another schema with `?schema=NAME`"
+            "{table} has no primary key named {KEY_PREFIX}{LAYOUT}; if the database is being \
+             restored, wait until that has finished; if it is not a Fencelock table, choose \
+             another schema, and give every client the same `?schema=NAME`"
         ),
     };
     StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message)

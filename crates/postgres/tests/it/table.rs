@@ -152,6 +152,28 @@ async fn another_table_of_the_same_name_is_refused_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn table_without_a_key_suggests_a_restore_before_another_schema_needs_postgres() {
+    let server = Postgres::start();
+    let _ = take(&store(&server.url()), "first").await;
+    // This is the table's state until the last section of a restore.
+    server.sql("ALTER TABLE fencelock_locks DROP CONSTRAINT fencelock_locks_layout_1");
+    let store = store(&server.url());
+
+    let error = acquire(&store, &request("job")).await.unwrap_err();
+
+    assert_eq!(error.kind(), StoreErrorKind::Config);
+    let message = error.to_string();
+    let (_, later_advice) = message.split_once("being restored, wait").expect(&message);
+    assert!(later_advice.contains("every client the same `?schema=NAME`"), "{message}");
+
+    server.sql(
+        "ALTER TABLE fencelock_locks ADD CONSTRAINT fencelock_locks_layout_1 PRIMARY KEY (name)",
+    );
+    let _ = take(&store, "job").await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_key_that_lost_its_name_can_be_mended_needs_postgres() {
     let server = Postgres::start();
     let _ = take(&store(&server.url()), "first").await;

@@ -107,7 +107,8 @@ impl Advice {
         match error.split(' ').next() {
             // `db=` replaces the list, so a ready-made command would revoke the other databases.
             Some("NOPERM") if error.contains("access database") => format!(
-                "put a permitted database in the URL, or add {} to the user's db= list; see {}",
+                "put a permitted database in the URL, the same for every client, or add {} to the \
+                 user's db= list; see {}",
                 self.database,
                 self.command(&format!("ACL GETUSER {}", self.user))
             ),

@@ -281,7 +281,7 @@ pub(crate) fn claim(sql: &Connection, path: &Path) -> Result<(), Failure> {
     if identity.application != APPLICATION_ID {
         return Err(Failure::Store(path::config(format!(
             "sqlite:{shown}: this database belongs to another program and was not modified; use \
-             another path"
+             another path, the same for every client"
         ))));
     }
     if identity.layout != LAYOUT {

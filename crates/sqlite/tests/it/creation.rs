@@ -67,6 +67,7 @@ async fn other_files_are_rejected_and_unchanged() {
     let (kind, message) = open_error(&text).await;
     assert_eq!(kind, StoreErrorKind::Config);
     assert!(message.contains("not a lock file created by fencelock"), "{message}");
+    assert!(message.contains("the same for every client"), "{message}");
     assert_eq!(fs::read(&text).unwrap(), before);
 
     let other = folder.path().join("other.db");
@@ -75,6 +76,7 @@ async fn other_files_are_rejected_and_unchanged() {
     let (kind, message) = open_error(&other).await;
     assert_eq!(kind, StoreErrorKind::Config);
     assert!(message.contains("belongs to another program"), "{message}");
+    assert!(message.contains("the same for every client"), "{message}");
     assert_eq!(fs::read(&other).unwrap(), before);
 
     let (kind, message) = open_error(folder.path()).await;

@@ -18,14 +18,14 @@ pub(super) fn url(distributed: bool) -> Result<String, Failure> {
         return Err(Failure::new(
             Exit::Config,
             "can't locate the default store: neither XDG_STATE_HOME nor HOME is an absolute path; \
-             set one of them or FENCELOCK_STORE, or pass --store",
+             set one of them or FENCELOCK_STORE, or pass --store, the same for every client",
         ));
     };
 
     let Some(text) = path.to_str() else {
         let message = format!(
             "the default store's path {} is not valid UTF-8; set XDG_STATE_HOME or \
-             FENCELOCK_STORE, or pass --store",
+             FENCELOCK_STORE, or pass --store, the same for every client",
             path.display()
         );
         return Err(Failure::new(Exit::Config, message));
@@ -67,7 +67,7 @@ pub(super) fn make_folder() -> Result<(), Failure> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| {
         let message = format!(
             "can't create directory {} for the default store: {error}; set XDG_STATE_HOME \
-             or pass --store",
+             or pass --store, the same for every client",
             folder.display()
         );
         Failure::new(Exit::Unavailable, message)
