@@ -39,8 +39,8 @@ impl LeaseCell {
         });
     }
 
-    /// Returns `true` if the lease is valid, but less than half of its term is left. A renewal is
-    /// due after a third of the term, so it is late by then.
+    /// Returns `true` if the lease is valid, but less than half of its term is left, and less than
+    /// the time since its grant arrived.
     pub(crate) fn is_about_to_expire(&self) -> bool {
         // This comes first, because a forked child must not take the mutex.
         let left = self.validity_left();
@@ -48,11 +48,15 @@ impl LeaseCell {
             return false;
         }
 
-        // A slow reply can leave a new grant with little validity although nothing has failed. Its
-        // first renewal could be as slow, so waiting for that would only use up the rest.
-        let half_term = self.tracked().lease.term() / 2;
+        // A renewal is due after a third of the term, so it is overdue by then.
+        let is_renewal_overdue = left < self.tracked().lease.term() / 2;
+
+        // A slow reply can leave a grant with little validity although nothing has failed, and its
+        // renewal could be as slow. Such a grant is usable until half of that validity has gone.
         let age = self.clock.now().saturating_since(self.limits.answered());
-        age > half_term && left < half_term
+        let is_new = age <= left;
+
+        is_renewal_overdue && !is_new
     }
 
     /// Waits until the lease is not about to expire, because it was renewed or has ended.

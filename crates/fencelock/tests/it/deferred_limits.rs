@@ -244,7 +244,7 @@ async fn lease_is_about_to_expire_once_less_than_half_of_its_term_is_left() {
 }
 
 #[tokio::test]
-async fn new_grant_is_not_about_to_expire_although_its_reply_was_slow() {
+async fn slow_grant_is_about_to_expire_only_after_half_of_its_validity() {
     let sim = Simulation::connected().await;
     let ttl = secs(1);
     sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
@@ -255,10 +255,14 @@ async fn new_grant_is_not_about_to_expire_although_its_reply_was_slow() {
     sim.clock.advance(millis(600));
     sim.faulty.resume();
     let Holder { held, .. } = acquire.await.unwrap();
-
-    assert!(held.is_valid());
     assert!(held.validity_left() < ttl / 2);
+
+    sim.clock.advance(held.validity_left() / 2);
+    assert!(held.is_valid());
     assert!(!held.is_about_to_expire());
+
+    sim.clock.advance(millis(1));
+    assert!(held.is_about_to_expire());
 }
 
 async fn about_to_expire(sim: &Simulation) -> Holder {
