@@ -34,6 +34,9 @@ LATE = MAX_HOLD * 0.55
 SHORT_MAX_HOLD = 4
 """For a call that must exceed it. The lease needs renewals until then, so it cannot be tiny."""
 
+RELEASE_TIME = 2
+"""Enough for a release in the background, but not for a lock here to end by itself."""
+
 with_each_limit = pytest.mark.parametrize(
     ("options", "reason"),
     [
@@ -171,7 +174,7 @@ def test_call_without_a_thread_ends_with_its_lock(
 
         try:
             errors = await asyncio.wait_for(batch.errors(), LIMIT / 2)
-            await eventually_async(lambda: not any(map(locks.inspect, batch.names)))
+            eventually(lambda: not any(map(locks.inspect, batch.names)), RELEASE_TIME)
         finally:
             batch.free()
         return errors
@@ -202,7 +205,7 @@ def test_thread_enforces_the_limit_while_the_loop_is_blocked(
         asyncio.run(lock.run_in_thread(must_not_run, via=via))
 
     check_nothing_ran(kept.value, reason)
-    eventually(lambda: is_free(store))
+    eventually(lambda: is_free(store), RELEASE_TIME)
 
 
 def test_lock_ends_although_the_loop_stays_blocked(store: TestStore) -> None:
@@ -235,6 +238,23 @@ def test_limits_are_deferred_and_the_wait_begins_at_the_grant(store: TestStore) 
     check_nothing_ran(kept.value, "max_hold")
 
 
+@pytest.mark.needs_extended
+def test_blocked_loop_does_not_shorten_the_work(store: TestStore) -> None:
+    lock = store.client().lock("job", max_hold=MAX_HOLD)
+
+    async def main() -> bool:
+        with store.hold("job"):
+            call = asyncio.create_task(lock.run_in_thread(Guard.wait_lost, MAX_HOLD * 0.7))
+            await eventually_async(lambda: waiting(store.client(), "job"))
+
+        time.sleep(LATE)
+        return await call
+
+    was_lost = asyncio.run(main())
+
+    assert not was_lost
+
+
 @with_each_via
 def test_call_without_limits_outlasts_its_ttl_in_the_queue(store: TestStore, via: Callable) -> None:
     async def main() -> str:
@@ -249,7 +269,6 @@ def test_call_without_limits_outlasts_its_ttl_in_the_queue(store: TestStore, via
 
 
 def test_calls_share_a_name_with_blocks_of_the_same_client(store: TestStore) -> None:
-    """These pass one lease between them, without a request."""
     lock = store.client().lock("job")
     tokens = []
 
@@ -268,6 +287,7 @@ def test_calls_share_a_name_with_blocks_of_the_same_client(store: TestStore) -> 
 
     assert len(tokens) == 40
     assert tokens == sorted(set(tokens))
+    assert tokens[-1] == tokens[-2] + 1, "only a lease that is passed on has consecutive tokens"
 
 
 @pytest.mark.needs_extended

@@ -106,6 +106,23 @@ def test_outage_does_not_delay_work_in_the_first_half_of_its_lease(
     asyncio.run(main())
 
 
+@pytest.mark.needs_extended
+def test_limit_of_the_wait_for_a_thread_also_ends_the_wait_for_a_renewal(store: TestStore) -> None:
+    async def main() -> list[BaseException | None]:
+        batch = Batch(store.client(), "job")
+        await batch.queue(must_not_run, ttl=TTL, max_hold=TTL * 1.05)
+
+        # The lease is renewed after a third of its TTL, so it outlasts `max_hold`.
+        await asyncio.sleep(TTL * 0.45)
+        with store.outage():
+            await pass_half_of(TTL)
+            batch.free()
+            return await batch.errors()
+
+    for error in asyncio.run(main()):
+        check_nothing_ran(error, "max_hold")
+
+
 @asynccontextmanager
 async def call_that_awaits_a_renewal(
     store: TestStore, locks: Client, via: Callable | None
@@ -138,7 +155,7 @@ async def cancel_during_the_wait(store: TestStore, via: Callable | None) -> None
 def test_cancellation_frees_the_thread_and_the_lock(store: TestStore, via: Callable) -> None:
     asyncio.run(cancel_during_the_wait(store, via))
 
-    eventually(lambda: store.client().inspect("job") is None)
+    eventually(lambda: store.client().inspect("job") is None, TTL / 4)
 
 
 def test_cancellation_frees_a_greenlet() -> None:

@@ -61,12 +61,13 @@ class QueuedGrant:
         """
         self._check()
 
-        if renewal := self.held._watch_late_renewal():
+        if renewal := self.held._watch_overdue_renewal():
             renewal.run()
             self._check()
 
-        self.held._start_limits()
-        self._age_at_start = self.held._age
+        if self._limit is not None:
+            self.held._start_limits()
+            self._age_at_start = self.held._age
 
     def _check(self) -> None:
         # The caller enforces the limit too, but its event loop may be blocked.
@@ -86,7 +87,7 @@ class QueuedGrant:
                 f"and if this is frequent, use a larger pool or a longer `{option}`"
             )
         else:
-            explanation = f"it ended during the wait for a thread ({reason}), so nothing ran"
+            explanation = f"the lock ended during the wait for a thread ({reason}), so nothing ran"
 
         error = Lost(f"{self.held._key}: lost: {explanation}")
         error.reason = reason
