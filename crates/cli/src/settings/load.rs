@@ -112,7 +112,7 @@ impl Settings {
         if !self.has_explicit_store() {
             let message = format!(
                 "{problem}; it might select a store, so pass --store, or --no-config to use the \
-                 default store"
+                 default store; every client needs the same store"
             );
             return Err(Failure::new(Exit::Config, message));
         }

@@ -288,7 +288,7 @@ fn without_a_home_there_is_no_default_store() {
     let mut command = fixture.command(["run", "x", "--", "true"]);
     command.env_remove("HOME").env_remove("XDG_STATE_HOME");
     let ended = finish(&mut fencelock_testkit::Process::spawn(command));
-    ended.assert_refused(78, &["HOME", "--store", "the same for every client"]);
+    ended.assert_refused(78, &["HOME", "--store", "every client needs the same store"]);
 }
 
 #[test]

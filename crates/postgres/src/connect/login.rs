@@ -362,7 +362,7 @@ impl Login<'_> {
         let (cause, remedy) = if in_recovery == Some("t") {
             ("the server is a standby", "list the primary in the URL")
         } else {
-            ("default_transaction_read_only is on", "use a server and a role that can write")
+            ("default_transaction_read_only is on", "use the primary, with a role that can write")
         };
         connection.close().await;
         let message = format!("{} is read-only; {remedy}", self.config);

@@ -18,14 +18,15 @@ pub(super) fn url(distributed: bool) -> Result<String, Failure> {
         return Err(Failure::new(
             Exit::Config,
             "can't locate the default store: neither XDG_STATE_HOME nor HOME is an absolute path; \
-             set one of them or FENCELOCK_STORE, or pass --store, the same for every client",
+             set one of them or FENCELOCK_STORE, or pass --store; every client needs the same \
+             store",
         ));
     };
 
     let Some(text) = path.to_str() else {
         let message = format!(
             "the default store's path {} is not valid UTF-8; set XDG_STATE_HOME or \
-             FENCELOCK_STORE, or pass --store, the same for every client",
+             FENCELOCK_STORE, or pass --store; every client needs the same store",
             path.display()
         );
         return Err(Failure::new(Exit::Config, message));
@@ -46,7 +47,8 @@ pub(super) fn check_path() -> Result<Option<String>, Failure> {
     let cause = mistake.cause;
     let intended = mistake.intended.display();
     let message = format!(
-        "{cause}, so the default store is not {intended}; correct the variable or pass --store"
+        "{cause}, so the default store is not {intended}; correct the variable or pass --store; \
+         every client needs the same store"
     );
 
     let is_tolerated = mistake.is_relative || path.is_some_and(|path| path.exists());
@@ -67,7 +69,7 @@ pub(super) fn make_folder() -> Result<(), Failure> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| {
         let message = format!(
             "can't create directory {} for the default store: {error}; set XDG_STATE_HOME \
-             or pass --store, the same for every client",
+             or pass --store; every client needs the same store",
             folder.display()
         );
         Failure::new(Exit::Unavailable, message)
