@@ -48,7 +48,7 @@ def cancel_overdue_call() -> None:
     from fencelock.testing import TestStore
     from test_overdue_renewal import cancel_during_the_wait
 
-    # With gevent's patches on Windows, `asyncio.run` hangs when it shuts its executor down.
-    loop = asyncio.new_event_loop()
+    # Windows' default loop waits without yielding to gevent, so the executor's greenlets never run.
+    loop = asyncio.SelectorEventLoop()
     loop.run_until_complete(cancel_during_the_wait(TestStore(), via=None))
     loop.close()
