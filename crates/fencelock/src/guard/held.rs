@@ -135,8 +135,9 @@ impl Held {
         self.context.keeper.reschedule(&self.cell);
     }
 
-    /// Returns `true` if less than half of the term is left, and the grant is older than that rest.
-    /// A binding must not begin work then. A lease that has ended is not about to expire.
+    /// Returns `true` if less than half of the term is left, and more time has passed since the
+    /// grant arrived than is left. A binding must not begin work then. A lease that has ended is not
+    /// about to expire.
     #[doc(hidden)]
     #[must_use]
     pub fn is_about_to_expire(&self) -> bool {

@@ -39,8 +39,8 @@ impl LeaseCell {
         });
     }
 
-    /// Returns `true` if the lease is valid, but less than half of its term is left, and its grant
-    /// is older than that rest.
+    /// Returns `true` if the lease is valid, but less than half of its term is left, and more time
+    /// has passed since its grant arrived than is left.
     pub(crate) fn is_about_to_expire(&self) -> bool {
         // This comes first, because a forked child must not take the mutex.
         let left = self.validity_left();
