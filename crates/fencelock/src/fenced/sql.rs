@@ -133,14 +133,6 @@ ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE fences.token < exc
 /// no other holder can begin before this transaction ends.
 pub const CHECK_EQUAL: &str = "UPDATE fences SET token = token WHERE name = $1 AND token = $2";
 
-/// Checks a holder's *later* operation, and must never be its first, which is [`RAISE_ONCE`].
-///
-/// It changes one row if token `$2` is at least that of the resource named `$1`, and none
-/// otherwise. Prefer [`CHECK_EQUAL`] in new code.
-pub const RAISE: &str = "\
-INSERT INTO fences (name, token) VALUES ($1, $2)
-ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE fences.token <= excluded.token";
-
 /// Selects the highest token of the resource named `$1`. Do not use it to authorise a write.
 pub const HIGHEST: &str = "SELECT token FROM fences WHERE name = $1";
 

@@ -16,12 +16,7 @@ PREPARE pay AS UPDATE invoices SET state = $1 WHERE id = $3 AND fence = $2;
 ";
 
 fn prepared() -> String {
-    format!(
-        "PREPARE raise AS {}; PREPARE once AS {}; PREPARE highest AS {};",
-        sql::RAISE,
-        sql::RAISE_ONCE,
-        sql::HIGHEST
-    )
+    format!("PREPARE once AS {}; PREPARE highest AS {};", sql::RAISE_ONCE, sql::HIGHEST)
 }
 
 /// Returns the row counts that the commands printed.
@@ -38,25 +33,14 @@ fn statements_reject_stale_tokens_needs_postgres() {
     let database = Postgres::start();
     let script = format!(
         "{};{}
-         EXECUTE raise('x', 34); EXECUTE raise('x', 34); EXECUTE raise('x', 33);
-         EXECUTE raise('x', 9007199254740991); EXECUTE raise('y', 1);
+         EXECUTE once('x', 9007199254740991); EXECUTE once('y', 1);
          EXECUTE once('z', 34); EXECUTE once('z', 34); EXECUTE once('z', 35); EXECUTE once('z', 33);
          EXECUTE highest('x'); EXECUTE highest('z');",
         sql::CREATE,
         prepared()
     );
     let printed = psql::run(&database, &script);
-    let expected = [
-        "INSERT 0 1",
-        "INSERT 0 1",
-        "INSERT 0 0",
-        "INSERT 0 1",
-        "INSERT 0 1", // raise
-        "INSERT 0 1",
-        "INSERT 0 0",
-        "INSERT 0 1",
-        "INSERT 0 0", // once
-    ];
+    let expected = [1, 1, 1, 0, 1, 0].map(|rows| format!("INSERT 0 {rows}"));
     assert_eq!(counts(&printed), expected);
     assert!(printed.ends_with("9007199254740991\n35\n"), "{printed}");
 
@@ -83,7 +67,7 @@ fn concurrent_writer_waits_and_sees_the_committed_token_needs_postgres() {
     psql::run(&database, &format!("{};CREATE TABLE postings (who TEXT);", sql::CREATE));
     let post = |who: &str, token: u64| {
         format!(
-            "{} BEGIN; EXECUTE raise('x', {token}); SELECT :ROW_COUNT = 1 AS accepted \\gset
+            "{} BEGIN; EXECUTE once('x', {token}); SELECT :ROW_COUNT = 1 AS accepted \\gset
              \\if :accepted
              INSERT INTO postings VALUES ('{who}');
              \\endif
@@ -158,8 +142,8 @@ fn stale_serializable_transaction_fails_needs_postgres() {
     let mut before = Session::open(&database);
     before.send(&format!("\\set ON_ERROR_STOP 0\n{} {begin} \\echo begun", prepared()));
     before.wait_for_line("begun");
-    psql::run(&database, &format!("{} EXECUTE raise('x', 34);", prepared()));
-    before.send("EXECUTE raise('x', 33);\n\\echo state :SQLSTATE\nROLLBACK;");
+    psql::run(&database, &format!("{} EXECUTE once('x', 34);", prepared()));
+    before.send("EXECUTE once('x', 33);\n\\echo state :SQLSTATE\nROLLBACK;");
     assert!(before.end().contains("state 40001"));
     assert_eq!(psql::run(&database, "SELECT token FROM fences;"), "34\n");
 }

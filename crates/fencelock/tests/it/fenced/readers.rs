@@ -92,7 +92,7 @@ async fn sqlite_table_rejects_stale_readers() {
         database.query_row(sql::MAY_READ, ("x", number), |row| row.get(0)).unwrap()
     };
     assert!(may_read(early), "nothing has been written yet");
-    assert_eq!(database.execute(sql::RAISE, ("x", sql::number(first))).unwrap(), 1);
+    assert_eq!(database.execute(sql::RAISE_ONCE, ("x", sql::number(first))).unwrap(), 1);
     assert!(!may_read(early) && may_read(late));
     let highest: i64 = database.query_row(sql::HIGHEST, ["x"], |row| row.get(0)).unwrap();
     assert_eq!(highest, sql::number(first));
@@ -107,7 +107,7 @@ async fn table_rejects_stale_readers_needs_postgres() {
         "{};PREPARE raise AS {}; PREPARE may_read AS {};
          EXECUTE raise('x', {first}); EXECUTE may_read('x', {early}); EXECUTE may_read('x', {late});",
         sql::CREATE,
-        sql::RAISE,
+        sql::RAISE_ONCE,
         sql::MAY_READ
     );
     let printed = psql::run(&database, &script);

@@ -196,6 +196,11 @@ impl Counter for Hash {
     }
 }
 
+/// A first operation that accepts an equal token, and so can lose an update.
+const ACCEPT_EQUAL: &str = "\
+INSERT INTO fences (name, token) VALUES ($1, $2)
+ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE fences.token <= excluded.token";
+
 struct Table(Connection);
 
 impl Table {
@@ -223,13 +228,13 @@ impl Counter for Table {
     fn read(&mut self, rule: Rule, token: FencingToken) -> Option<i64> {
         let raise = match rule {
             Rule::RaiseOnce => sql::RAISE_ONCE,
-            Rule::Raise => sql::RAISE,
+            Rule::Raise => ACCEPT_EQUAL,
         };
         self.transact(raise, token, "SELECT count FROM counter")
     }
 
     fn write(&mut self, token: FencingToken, count: i64) -> bool {
         let update = format!("UPDATE counter SET count = {count} RETURNING count");
-        self.transact(sql::RAISE, token, &update).is_some()
+        self.transact(sql::CHECK_EQUAL, token, &update).is_some()
     }
 }

@@ -18,14 +18,15 @@ fn highest(database: &Connection, name: &str) -> i64 {
 #[test]
 fn statements_reject_stale_tokens() {
     let database = database();
-    let raise = |name: &str, number: i64| database.execute(sql::RAISE, (name, number)).unwrap();
-    let tokens = [34, 34, 33, number(fencelock::FencingToken::MAX)];
-    assert_eq!(tokens.map(|number| raise("x", number)), [1, 1, 0, 1]);
+    let raise =
+        |name: &str, number: i64| database.execute(sql::RAISE_ONCE, (name, number)).unwrap();
+
+    assert_eq!([34, 34, 35, 33].map(|number| raise("x", number)), [1, 0, 1, 0]);
+    assert_eq!(highest(&database, "x"), 35);
+
     assert_eq!(raise("y", 1), 1);
-    assert_eq!(highest(&database, "x"), 9_007_199_254_740_991);
-    let once = |number: i64| database.execute(sql::RAISE_ONCE, ("z", number)).unwrap();
-    assert_eq!([34, 34, 35, 33].map(once), [1, 0, 1, 0]);
-    assert_eq!(highest(&database, "z"), 35);
+    assert_eq!(raise("y", number(fencelock::FencingToken::MAX)), 1);
+    assert_eq!(highest(&database, "y"), 9_007_199_254_740_991);
 }
 
 #[test]
@@ -68,7 +69,7 @@ fn withdrawal_of_the_manual_needs_its_first_operation_and_can_be_reset() {
 fn out_of_range_tokens_are_rejected() {
     let database = database();
     for number in [0, -1, 9_007_199_254_740_992] {
-        assert!(database.execute(sql::RAISE, ("x", number)).is_err(), "{number}");
+        assert!(database.execute(sql::RAISE_ONCE, ("x", number)).is_err(), "{number}");
         assert!(from_number(number).is_err(), "{number}");
     }
     assert_eq!(from_number(34), Ok(token(34)));
@@ -94,7 +95,7 @@ fn concurrent_transactions_commit_in_token_order() {
                 for round in 0..25 {
                     let token = number(token(1 + thread + 4 * round));
                     let transaction = database.transaction_with_behavior(Immediate).unwrap();
-                    if transaction.execute(sql::RAISE, ("x", token)).unwrap() == 1 {
+                    if transaction.execute(sql::RAISE_ONCE, ("x", token)).unwrap() == 1 {
                         transaction.execute("INSERT INTO journal VALUES ($1)", [token]).unwrap();
                         transaction.commit().unwrap();
                     }
