@@ -3,7 +3,7 @@
 /// Implements every method of [`Store`](crate::Store) that returns a reply, even if it has a default.
 ///
 /// The body of each is `$forward!(self.method(request, by))`, or `$forward!(self.method(by))`, so
-/// the arms of that macro can single out methods by name.
+/// the arms of that macro can single out methods by name. `diagnose` makes no checks.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! forward_requests {
@@ -28,6 +28,14 @@ macro_rules! forward_requests {
             details(request: $crate::core::InspectRequest) -> $crate::core::Details;
             if_shared(request: $crate::ShareRequest) -> $crate::Conditional;
             restart_state() -> Option<$crate::RestartState>;
+        }
+
+        fn diagnose<'a>(
+            &'a self,
+            _: &'a $crate::doctor::DiagnoseRequest,
+            _: $crate::core::Moment,
+        ) -> $crate::BoxFuture<'a, $crate::doctor::Diagnosis> {
+            Box::pin(async { $crate::doctor::Diagnosis::new(Vec::new(), "in tests") })
         }
     };
     (@ $forward:ident; $($method:ident($($request:ident: $type:ty)?) -> $answer:ty;)*) => {$(

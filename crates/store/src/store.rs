@@ -232,15 +232,12 @@ pub trait Store: Send + Sync + fmt::Debug + fmt::Display + 'static {
 
     /// Revokes or force-releases a name, atomically and only if it has the expected holder.
     ///
-    /// This needs [`Capabilities::conditional`]. The default implementation returns `Unsupported`.
+    /// This needs [`Capabilities::conditional`].
     fn if_held<'a>(
         &'a self,
         request: &'a ConditionalRequest,
         by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Conditional>> {
-        let _ = (request, by);
-        Box::pin(async { Err(StoreError::unsupported("this store has no conditional actions")) })
-    }
+    ) -> BoxFuture<'a, StoreResult<Conditional>>;
 
     /// Reads the state of one name, with its shared holders and waiters.
     ///
@@ -272,16 +269,8 @@ pub trait Store: Send + Sync + fmt::Debug + fmt::Display + 'static {
     }
 
     /// Checks whether the store's set-up is safe for locks, without changing any setting.
-    ///
-    /// The default implementation makes no checks. A store that wraps another must forward this.
-    fn diagnose<'a>(
-        &'a self,
-        request: &'a DiagnoseRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, Diagnosis> {
-        let _ = (request, by);
-        Box::pin(async { Diagnosis::new(Vec::new(), "unless the store loses a record") })
-    }
+    fn diagnose<'a>(&'a self, request: &'a DiagnoseRequest, by: Moment)
+    -> BoxFuture<'a, Diagnosis>;
 
     /// Returns the state of the server's restart guard, which a quorum compares across its nodes.
     ///

@@ -4,8 +4,8 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use fencelock_store::{
-    BoxFuture, Capabilities, Clock, ManualClock, MemoryStore, Reply, Store, StoreError,
-    StoreResult, Subscription, WakeupSink,
+    BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, ManualClock, MemoryStore,
+    Reply, Store, StoreError, StoreResult, Subscription, WakeupSink,
     conformance::{Harness, Timing, differential},
     conformance_suite,
     core::{
@@ -15,6 +15,7 @@ use fencelock_store::{
         RaiseFenceRequest, Raised, ReleaseRequest, Released, RenewRequest, Renewed, RevokeRequest,
         Revoked, SetLimitRequest, ShortenRequest, Shortened, StoreNow,
     },
+    doctor::{DiagnoseRequest, Diagnosis},
     rt,
 };
 
@@ -252,6 +253,22 @@ impl Store for Bare {
     ) -> BoxFuture<'a, StoreResult<Revoked>> {
         let _ = (request, by);
         Box::pin(async { Err(StoreError::unsupported("a bare store cannot revoke")) })
+    }
+
+    fn if_held<'a>(
+        &'a self,
+        _: &'a ConditionalRequest,
+        _: Moment,
+    ) -> BoxFuture<'a, StoreResult<Conditional>> {
+        Box::pin(async { Err(StoreError::unsupported("a bare store has no conditional actions")) })
+    }
+
+    fn diagnose<'a>(
+        &'a self,
+        request: &'a DiagnoseRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, Diagnosis> {
+        self.0.diagnose(request, by)
     }
 
     fn listen(

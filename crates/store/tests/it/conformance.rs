@@ -96,8 +96,8 @@ mod running_clock {
     conformance_suite!(Running, lacks: []);
 }
 
-/// Checks that the form without `lacks`, which released versions document, still compiles. Its
-/// tests would repeat those above, and the test harness does not find them inside a constant.
+/// Checks that the form without `lacks` compiles. Its tests would repeat those above, and the test
+/// harness does not find them inside a constant.
 #[allow(dead_code, unnameable_test_items)]
 const _: () = {
     conformance_suite!(Memory);
