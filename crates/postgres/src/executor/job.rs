@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Acquired, LockName, Moment, Renewed, Retain, StoreTime};
+use fencelock_core::{Acquired, LockName, Moment, Renewed, StoreTime};
 use fencelock_store::{
     Outcome, Reply, StoreError, StoreResult,
     rt::{IgnorePoison, sync::oneshot},
@@ -38,8 +38,6 @@ pub(crate) struct Operation {
     pub(crate) may_wait: bool,
     /// Whether this is an acquire for one holder alone.
     pub(crate) is_exclusive_acquire: bool,
-    /// How long an acquire asks for its record to be kept after the lease.
-    pub(crate) retain: Retain,
     /// The shortest TTL, if this is a renewal.
     pub(crate) renews: Option<Duration>,
     /// The store time from which the operation must read the server's clock instead of estimating it.
@@ -56,7 +54,6 @@ impl Operation {
             names: names.to_vec(),
             may_wait: false,
             is_exclusive_acquire: false,
-            retain: Retain::NOTHING,
             renews: None,
             exact_from: None,
             apply: Box::new(move |rows| Box::new(apply(rows))),

@@ -99,7 +99,7 @@ async fn a_row_without_retention_outlives_any_estimate_of_the_time_needs_postgre
 
     let (path, answer) = Path::of(&server, acquire(&store, &request)).await;
     assert!(matches!(answer, Ok(Acquired::Granted(_))), "{answer:?}");
-    assert_eq!(path, Path::Transaction, "an older client's row could have been swept just now");
+    assert_eq!(path, Path::OneStatement);
 
     let mut release = ReleaseRequest::new(name("job"), request.token);
     release.retain = Retain::NOTHING;
