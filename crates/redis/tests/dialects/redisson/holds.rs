@@ -152,7 +152,7 @@ async fn lock_expires_with_a_limited_hold() {
     assert!(renew(&store, limited).await.is_some());
     let exchange = ExchangeRequest::new(name("n"), limited, token(), ttl(HOUR_MS));
     let _ = store.exchange_token(&exchange, soon(&store)).await.expect("a reply");
-    // Version 0.1.0 releases without resetting the ttl.
+    // The other client releases without resetting the ttl.
     server.cli(&["HINCRBY", "n", OWNER, "-1"]);
     server.clock().advance(JAVA_LEASE * 2);
     assert_eq!(server.cli(&["EXISTS", "n"]), Value::Int(0));
@@ -241,38 +241,36 @@ async fn expired_hold_is_not_subtracted_from_another_clients_count() {
     }
 }
 
-#[tokio::test]
-async fn hold_adopted_by_version_0_1_0_keeps_the_lock() {
-    for extends_the_lock in [false, true] {
-        let (server, store) = start();
-        let (outer, adopted) = (hold(&store).await, short_hold(&store).await);
-        // That version renames the hold key and leaves the index alone.
-        let key = format!("{{n}}:fencelock_hold:{}", String::from_utf8_lossy(&adopted.to_hex()));
-        server.cli(&["RENAME", &key, "{n}:fencelock_hold:adopter"]);
-        if extends_the_lock {
-            server.clock().advance(Duration::from_secs(120));
-            server.cli(&["PEXPIRE", "n", &HOUR_MS.to_string()]);
-            server.clock().advance(Duration::from_secs(120));
-            assert!(renew(&store, outer).await.is_some());
-        }
-        assert_ne!(released(&store, adopted).await, Released::Held);
-        assert_eq!(released(&store, outer).await, Released::Held);
-        assert_eq!(server.cli(&["HGET", "n", OWNER]), Value::BulkString(b"1".to_vec()));
-    }
+/// Adds the key and the index field that 0.1.16 stores beside a detached hold.
+fn add_markers(server: &RedisServer, hold: Token, ttl_ms: u64) {
+    let marker = format!("{{n}}:fencelock_hold:{}:end", hold.reveal());
+
+    server.cli(&["SET", &marker, "", "PX", &ttl_ms.to_string()]);
+    server.cli(&["HSET", "{n}:fencelock_hold:index", &marker, "unattended"]);
 }
 
 #[tokio::test]
-async fn leaked_hold_never_counts_as_expired() {
+async fn hold_with_stored_markers_is_renewed_and_released() {
     let (server, store) = start();
-    let (outer, leaked) = (hold(&store).await, short_hold(&store).await);
-    let mut last = RenewRequest::new(name("n"), leaked, ttl(60_000));
-    last.unattended = true;
-    let _ = store.renew(&[last], soon(&store)).await.expect("a reply");
-    // Version 0.1.0 adopts the hold and renews it within the lock's TTL, which leaves no trace.
-    let key = format!("{{n}}:fencelock_hold:{}", String::from_utf8_lossy(&leaked.to_hex()));
-    server.cli(&["RENAME", &key, "{n}:fencelock_hold:adopter"]);
-    server.cli(&["PEXPIRE", "{n}:fencelock_hold:adopter", "600000"]);
-    server.clock().advance(Duration::from_secs(120));
+    let (outer, marked) = (hold(&store).await, hold(&store).await);
+    add_markers(&server, marked, HOUR_MS);
+
+    assert_eq!(renew(&store, marked).await, Some(Duration::from_millis(HOUR_MS)));
     assert_eq!(released(&store, outer).await, Released::Held);
     assert_eq!(server.cli(&["HGET", "n", OWNER]), Value::BulkString(b"1".to_vec()));
+
+    assert_eq!(released(&store, marked).await, Released::Held);
+    assert_eq!(server.cli(&["DBSIZE"]), Value::Int(0));
+}
+
+#[tokio::test]
+async fn expired_hold_with_stored_markers_does_not_keep_the_lock() {
+    let (server, store) = start();
+    let (outer, marked) = (hold(&store).await, short_hold(&store).await);
+    add_markers(&server, marked, 60_000);
+    server.clock().advance(Duration::from_secs(120));
+
+    assert_eq!(released(&store, outer).await, Released::Held);
+
+    assert_eq!(server.cli(&["KEYS", "*"]), Value::Array(vec![]));
 }

@@ -39,7 +39,6 @@ pub(crate) async fn renew(
             call.arg(request.names.len());
             call.arg(&own_field(&request.token));
             call.arg(request.ttl.as_millis());
-            call.arg(u64::from(request.unattended));
             call.arg(owner_argument(request.mode.as_ref()));
         }
         call

@@ -69,8 +69,8 @@ for i = 1, count do
     local from, to, index = KEYS[count + i], KEYS[2 * count + i], KEYS[3 * count + i]
     local limit = validity_limit(KEYS[i], index, owner)
     extend_hold(KEYS[i], to, index, owner, math.max(redis.call('PTTL', from), ttl), limit, from)
-    delete_hold(from)
-    redis.call('HDEL', index, from, marker(from))
+    redis.call('DEL', from)
+    redis.call('HDEL', index, from)
   else
     redis.call('HSET', KEYS[i], ARGV[3], '1')
     redis.call('HDEL', KEYS[i], ARGV[2])

@@ -4,29 +4,15 @@
 -- owner and whose ttl is the lease. The index, a hash beside the lock, has these fields:
 --   <hold key>  one for each of our holds, expired or not: '' if the lock counts it, '?' if it may
 --               belong to an earlier lock of the same owner, 'x' if it expired and was subtracted
---   <marker>    'unattended' if that hold was left to another process, which may run 0.1.0
 --   limit       '<ms> <gap>', see validity_limit; 0 ms is no limit, and absent means '0 0'
 -- A hold key that is missing from the index was written by an older client, and is valid.
---
--- A hold also has a marker key that expires with it. Version 0.1.0 deletes a hold key without
--- updating the index, but leaves the marker, so that hold does not pass for an expired one. Once the
--- marker is gone too, the two cannot be told apart, so an unattended hold never counts as expired.
--- Markers are not declared in KEYS, so errors in accessing them are tolerated.
+-- A stored lock may also have a key and an index field called <hold key>:end. They are ignored.
 
 -- Covers the time that passes inside a script, in ms.
 local GAP_TOLERANCE = 1000
 
-local function marker(hold)
-  return hold .. ':end'
-end
-
-local function delete_hold(hold)
-  redis.call('DEL', hold)
-  redis.pcall('DEL', marker(hold))
-end
-
-local function has_expired(hold, index)
-  return redis.pcall('EXISTS', hold, marker(hold)) == 0 and not redis.call('HGET', index, marker(hold))
+local function has_expired(hold)
+  return redis.call('EXISTS', hold) == 0
 end
 
 -- Returns the holds in the index that the lock counts.
@@ -61,7 +47,7 @@ local function is_last_live_hold(key, hold, index, owner)
   for _, other in ipairs(holds) do
     if other == hold then
       is_counted = true
-    elseif not has_expired(other, index) then
+    elseif not has_expired(other) then
       return false
     end
   end
@@ -72,7 +58,7 @@ end
 -- so that a repeated release gets the same reply.
 local function remove_expired_hold(key, hold, index)
   local state = redis.call('HGET', index, hold)
-  if state ~= '' or not has_expired(hold, index) then
+  if state ~= '' or not has_expired(hold) then
     return state == 'x'
   end
   -- Only a live hold names the owner, and so shows that the index belongs to this lock.
@@ -110,7 +96,7 @@ local function clear_holds(index)
   local fields = redis.call('HGETALL', index)
   for i = 1, #fields, 2 do
     if fields[i] ~= 'limit' then
-      delete_hold(fields[i])
+      redis.call('DEL', fields[i])
     end
   end
   redis.call('DEL', index)
@@ -163,7 +149,6 @@ local function extend_hold(key, hold, index, owner, ttl, limit, from)
   local left = math.max(redis.call('PTTL', hold), ttl)
   -- First, because a full server allows it and every write after it.
   redis.call('PEXPIRE', key, ttl, 'GT')
-  redis.pcall('SET', marker(hold), '', 'PX', left)
   redis.call('SET', hold, owner, 'PX', left)
   redis.call('HSET', index, hold, redis.call('HGET', index, from or hold) or '')
   local lock_left = redis.call('PTTL', key)

@@ -44,8 +44,8 @@ for i = 1, count do
     worst = 'x'
   end
   if owner then
-    delete_hold(KEYS[count + i])
-    redis.call('HDEL', index, KEYS[count + i], marker(KEYS[count + i]))
+    redis.call('DEL', KEYS[count + i])
+    redis.call('HDEL', index, KEYS[count + i])
   end
 end
 wrote = worst == 'h'

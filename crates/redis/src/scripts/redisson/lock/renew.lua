@@ -2,8 +2,7 @@
 -- acl.lua and holds.lua.
 --
 -- KEYS  of each lease the names, then a hold of each, then the index of each (holds.lua)
--- ARGV  for each lease: how many names it has, the token's own field, ttl_ms, 1 if unattended,
---       its owner or ''
+-- ARGV  for each lease: how many names it has, the token's own field, ttl_ms, its owner or ''
 --
 -- Reply: a list, for each lease a number, the least time left in ms (-1: for ever), or a string,
 -- why it is not held (held.lua; nothing changed for this lease)
@@ -12,9 +11,9 @@
 
 local replies = {}
 local first = 1
-for argument = 1, #ARGV, 5 do
+for argument = 1, #ARGV, 4 do
   local count = tonumber(ARGV[argument])
-  local why, owners = why_not_held(first, count, ARGV[argument + 1], first + 2 * count, ARGV[argument + 4])
+  local why, owners = why_not_held(first, count, ARGV[argument + 1], first + 2 * count, ARGV[argument + 3])
   local reply = why
   if not why then
     local least, ttl = -1, tonumber(ARGV[argument + 2])
@@ -26,9 +25,6 @@ for argument = 1, #ARGV, 5 do
         need_holds(index)
         local limit = validity_limit(KEYS[i], index, owner)
         left = extend_hold(KEYS[i], KEYS[i + count], index, owner, ttl, limit)
-        if ARGV[argument + 3] == '1' then
-          redis.call('HSET', index, marker(KEYS[i + count]), 'unattended')
-        end
       else
         redis.call('PEXPIRE', KEYS[i], ttl, 'GT')
         if left >= 0 and left < ttl then

@@ -22,7 +22,6 @@ for i = 1, count do
   local index = KEYS[i + 2 * count]
   local is_only_hold = owners[i] and redis.call('HLEN', index) == 1
   if owners[i] then
-    redis.pcall('PEXPIRE', marker(at), ttl, 'LT')
     redis.call('PEXPIRE', at, ttl, 'LT')
   end
   if redis.call('HGET', KEYS[i], owners[i] or ARGV[2]) == '1' then
