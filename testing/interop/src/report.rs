@@ -109,7 +109,6 @@ fn cell(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Holds => "ok".to_owned(),
         Outcome::Woken(latency) => format!("ok, {:.1} ms", latency.as_secs_f64() * 1e3),
-        Outcome::NotApplicable(why) => format!("n/a: {why}"),
     }
 }
 

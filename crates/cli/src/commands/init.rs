@@ -184,8 +184,8 @@ fn create_table(context: &Context) -> Result<u8, Failure> {
 
 fn warn_of_other_clients(context: &Context, max_ttl: Duration) {
     context.console.warning(&format!(
-        "set --max-ttl to {max_ttl:?} on every client of this quorum; the 0.1.0 command line always \
-         assumes 60s and must not share it, or a restart can allow two holders"
+        "set --max-ttl to {max_ttl:?} on every client of this quorum, or a restart can allow \
+         two holders"
     ));
 }
 

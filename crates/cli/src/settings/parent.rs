@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Key, Layer, Origin, Settings, Sourced};
 use crate::base::redact::has_store_password;
 
-/// Outside the `FENCELOCK_` namespace, where version 0.1.0 warns about unknown variables.
+/// Outside the `FENCELOCK_` namespace, because it is not a setting.
 const VARIABLE: &str = "_FENCELOCK_PARENT";
 
 /// Describes the store of a `run` or `elect` to nested calls.

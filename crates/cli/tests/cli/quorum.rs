@@ -341,7 +341,7 @@ fn longer_max_ttl_must_match_init() {
 
     let init = fixture.run(["init", "--max-ttl", "1h"]);
     assert_eq!(init.code, 0, "{init:?}");
-    init.assert_one_line(&["warning", "0.1.0", "must not share"]);
+    init.assert_one_line(&["warning", "on every client", "two holders"]);
     fixture.run(&long[..6]).assert_refused(64, &["at most 60s", "--max-ttl"]);
     let token = fixture.acquire(&long[1..]);
     let renew = ["renew", "job", "--token", &token, "--ttl", "2h", "--max-ttl", "2h"];

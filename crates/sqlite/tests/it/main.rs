@@ -10,7 +10,7 @@ mod creation;
 mod differential;
 mod exclusion;
 mod foreign_rows;
-mod migration;
+mod newer_layout;
 mod permissions;
 mod queue;
 mod reboot;

@@ -75,14 +75,6 @@ check!(a_late_release_of_either_leaves_the_lock_of_the_other_alone, LateRelease)
 check!(in_contention_never_both_are_inside, Rounds);
 check!(a_lock_of_a_dead_holder_is_the_others_when_its_lease_is_over, Death);
 
-/// Needs no toolchain, so it also covers the peers that only soak runs start.
-#[test]
-fn no_peer_skips_a_check() {
-    for peer in PEERS {
-        assert!(peer.not_checked.is_empty(), "{} skips {:?}", peer.name, peer.not_checked);
-    }
-}
-
 #[test]
 fn the_readme_has_a_row_for_each_peer() {
     let readme = fs::read_to_string(report::path()).expect("the README");

@@ -104,7 +104,6 @@ const fn semaphore(name: &'static str, kind: &'static str, dialect: &'static str
         key: "NAME",
         wait_ms: 20_000,
         in_small: true,
-        not_checked: &[],
     }
 }
 
