@@ -71,7 +71,7 @@ fn campaign(options: &Options) -> ExitCode {
     }
     let duration = options.duration.unwrap_or_default();
     exit_after(duration.saturating_add(options.timeout));
-    let note = if options.released.is_empty() { "; no upgrade without --released" } else { "" };
+    let note = if options.released.is_none() { "; no upgrade without --released" } else { "" };
     let jobs = options.jobs.map_or_else(machine::capacity, usize::from).min(scenarios.len());
     println!("seed {}; scenarios: {}, {jobs} at a time{note}", options.seed, scenarios.len());
     let start = now();
@@ -142,7 +142,6 @@ fn run_and_report(options: &Options, scenario: &Scenario, goal: &Goal<'_>) -> Su
         name(&scenario.dialect),
         now() - start,
     )];
-    lines.extend(scenario.released.iter().map(|it| format!("upgraded from {}", it.path.display())));
     lines.push(describe_recovery(&events, &rounds));
     lines.extend(describe_updates(&events));
     lines.extend(describe_findings(&findings));

@@ -14,11 +14,10 @@ use crate::{
     counter::Counters,
     history::{Event, Recorder},
     options::{Options, this_program},
-    plan::{Dialect, Fault, Scenario, Store},
-    released::Released,
+    plan::{Dialect, Fault, Scenario},
     servers::{PASSWORD, Servers},
     target::Target,
-    time::{PATIENCE, ms, now, wait_for},
+    time::{PATIENCE, now, wait_for},
     worker::{self, Workload},
 };
 
@@ -52,7 +51,6 @@ pub(crate) struct Context<'a> {
     /// Holds the counters. It is not one of `servers`, so no fault reaches it.
     _counter_server: Option<RedisServer>,
     pub(crate) client_clock: ServerClock,
-    pub(crate) released: Option<Released>,
     /// Roles below this number use the binary under test, and the others the released one.
     pub(crate) upgraded: AtomicUsize,
     pub(crate) stopping: AtomicBool,
@@ -70,10 +68,6 @@ impl<'a> Context<'a> {
             Target { store, dialect, variant, urls, directory: directory.to_owned(), counters };
         target.set_password(PASSWORD);
         let upgraded = if scenario.faults.contains(&Fault::Upgrade) { 0 } else { Role::ALL.len() };
-        if upgraded == 0 && store == Store::Quorum {
-            // Version 0.1.0 assumes a maximum TTL of 60 s, and requires that much uptime.
-            servers.all().iter().for_each(|server| server.clock().advance(ms(62_000)));
-        }
         let proxy = |port| match servers {
             Servers::Postgres(_) => Proxy::before_stream(port),
             _ => Proxy::start_for_addr(&format!("127.0.0.1:{port}")),
@@ -87,7 +81,6 @@ impl<'a> Context<'a> {
             servers,
             _counter_server: counter_server,
             client_clock: ServerClock::new(directory),
-            released: scenario.released.clone(),
             upgraded: upgraded.into(),
             stopping: false.into(),
         }

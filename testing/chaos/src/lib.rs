@@ -18,7 +18,6 @@ mod options;
 mod pacing;
 pub mod plan;
 mod random;
-mod released;
 mod run;
 mod servers;
 mod target;

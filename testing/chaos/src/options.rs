@@ -7,7 +7,6 @@ use clap::Parser;
 use crate::{
     check::Rule,
     plan::{Dialect, Fault, Store, Variant},
-    released::Released,
 };
 
 /// Injects faults under Fencelock clients and checks their history.
@@ -38,9 +37,9 @@ pub(crate) struct Options {
     /// The fencelock binary to test [default: the one next to this program]
     #[arg(long, value_parser = existing_file)]
     pub(crate) binary: Option<PathBuf>,
-    /// A binary to upgrade from; enables the upgrade fault, and can be repeated
-    #[arg(long, value_parser = Released::probe, required_if_eq("fault", "upgrade"))]
-    pub(crate) released: Vec<Released>,
+    /// A binary to upgrade from; enables the upgrade fault
+    #[arg(long, value_parser = existing_file, required_if_eq("fault", "upgrade"))]
+    pub(crate) released: Option<PathBuf>,
     /// Start only command-line clients
     #[arg(long)]
     pub(crate) no_library: bool,

@@ -1,10 +1,12 @@
 //! The stores, dialects and faults, and what `docs/reference/faults.md` promises for each
 //! combination.
 
+use std::path::PathBuf;
+
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use crate::{options::Options, random::Random, released::Released};
+use crate::{options::Options, random::Random};
 
 /// A store and its topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -60,7 +62,7 @@ pub(crate) enum Variant {
     NoQuarantine,
     /// Library clients ignore a quorum node's uptime; unsafe with empty-restart.
     NoRestartGuard,
-    /// Clients prepare their statements behind PgBouncer, which keeps them; needs 0.1.14 or newer.
+    /// Clients prepare their statements behind PgBouncer, which keeps them.
     PreparedStatements,
     /// Unsafe: library clients force-release locks without telling the checker.
     Forcing,
@@ -239,7 +241,7 @@ pub(crate) struct Scenario {
     pub(crate) dialect: Dialect,
     pub(crate) faults: Vec<Fault>,
     /// The binary to upgrade from, if the faults include an upgrade.
-    pub(crate) released: Option<Released>,
+    pub(crate) released: Option<PathBuf>,
 }
 
 impl Scenario {
@@ -258,8 +260,7 @@ impl Scenario {
     pub(crate) fn flags(&self) -> String {
         let faults = self.faults.iter().map(name).collect::<Vec<_>>().join(",");
         let (store, dialect) = (name(&self.store), name(&self.dialect));
-        let released =
-            self.released.as_ref().map(|it| format!(" --released {}", it.path.display()));
+        let released = self.released.as_ref().map(|it| format!(" --released {}", it.display()));
         format!(
             "--store {store} --dialect {dialect} --fault {faults}{}",
             released.unwrap_or_default()
@@ -275,7 +276,7 @@ pub(crate) fn scenarios(options: &Options) -> Vec<Scenario> {
     for store in or_all(&options.store) {
         for dialect in or_all(&options.dialect) {
             let mut faults = or_all(&options.fault);
-            let released = releases(options, store).next();
+            let released = options.released.as_ref();
             faults.retain(|fault| match fault {
                 _ if !store.is_redis() && dialect != Dialect::Native => false,
                 Fault::Upgrade if released.is_none() => false,
@@ -294,26 +295,7 @@ pub(crate) fn scenarios(options: &Options) -> Vec<Scenario> {
     }
     scenarios.retain(|scenario| !scenario.faults.is_empty());
     scenarios.sort_by_key(|scenario| scenario.dialect != Dialect::Native);
-    scenarios.extend(further_upgrades(&scenarios, options));
     scenarios
-}
-
-fn releases(options: &Options, store: Store) -> impl Iterator<Item = &Released> {
-    options.released.iter().filter(move |released| released.supports(store))
-}
-
-/// A store is upgraded only once, so each release after the first needs scenarios of its own.
-fn further_upgrades(scenarios: &[Scenario], options: &Options) -> Vec<Scenario> {
-    let mut upgrades = Vec::new();
-    for &Scenario { store, dialect, .. } in scenarios.iter().filter(|it| it.released.is_some()) {
-        upgrades.extend(releases(options, store).skip(1).map(|released| Scenario {
-            store,
-            dialect,
-            faults: vec![Fault::Upgrade],
-            released: Some(released.clone()),
-        }));
-    }
-    upgrades
 }
 
 /// Reduces the full matrix to a few minutes by dealing out the faults that all topologies share.
@@ -369,16 +351,7 @@ mod tests {
     use super::*;
 
     fn plan(flags: &str) -> Vec<Scenario> {
-        plan_with(flags, &[])
-    }
-
-    fn plan_with(flags: &str, released: &[Released]) -> Vec<Scenario> {
-        let options = Options::parse_from(format!("campaign {flags}").split(' '));
-        scenarios(&Options { released: released.to_vec(), ..options })
-    }
-
-    fn release(path: &str, has_postgres: bool) -> Released {
-        Released { path: path.into(), has_short_claims: false, has_postgres }
+        scenarios(&Options::parse_from(format!("campaign {flags}").split(' ')))
     }
 
     #[test]
@@ -390,7 +363,7 @@ mod tests {
     #[test]
     fn every_sample_has_every_store_dialect_and_fault() {
         for seed in 0..50 {
-            let plan = plan_with(&format!("--seed {seed}"), &[release("old", true)]);
+            let plan = plan(&format!("--seed {seed} --released /bin/true"));
             assert!(all().iter().all(|store| plan.iter().any(|it| it.store == *store)));
             assert!(all().iter().all(|dialect| plan.iter().any(|it| it.dialect == *dialect)));
             assert!(all().iter().all(|fault| plan.iter().any(|it| it.faults.contains(fault))));
@@ -410,14 +383,11 @@ mod tests {
     }
 
     #[test]
-    fn every_release_is_upgraded_on_every_store_that_it_has() {
-        let releases = [release("a", false), release("b", true), release("c", true)];
-        let plan = plan_with("--dialect native", &releases);
-        for store in all::<Store>() {
-            let upgrades = plan.iter().filter(|it| it.store == store);
-            let upgrades: Vec<_> = upgrades.filter_map(|it| it.released.clone()).collect();
-            assert_eq!(upgrades, releases[usize::from(store.is_postgres())..], "{store:?}");
-        }
+    fn every_store_is_upgraded() {
+        let plan = plan("--dialect native --fault upgrade --released /bin/true");
+
+        let stores: Vec<_> = plan.iter().map(|it| it.store).collect();
+        assert_eq!(stores, all::<Store>());
     }
 
     #[test]

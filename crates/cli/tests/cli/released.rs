@@ -1,22 +1,15 @@
-//! Reads the stores, tickets, configuration and JSON output of every release.
+//! Reads what the last release stored and printed, and each format from the first release to write it.
 //!
-//! Each release wrote its folder in `testing/fixtures`; never regenerate them. With the
+//! Each of them wrote its folder in `testing/fixtures`; never regenerate one. With the
 //! `fencelock.toml` there, it ran the commands in [`ACQUIRED`], detached a guard of `detached`, and
 //! ran `show` and `ls`. On Redis, one process was also waiting for each of `mutex` and `readers`.
 //!
-//! Release 0.1.1 also left a latch and a detached lease with a chosen token. On Redis it added a
-//! re-entrant lock, a waiter for `permits`, and a chosen token in each redislock dialect. Its `json`
-//! folder has the output of the other commands.
-//!
-//! Release 0.1.2 did the same, and wrote a run report. On PostgreSQL it left what it did on Redis,
-//! except for the dialects, and `pg_dump` saved the table.
-//!
-//! Releases 0.1.3 to 0.1.8 did the same, and also ran `resize` and the commands that take
-//! `--holder`.
-//!
-//! Releases 0.1.9 to 0.1.15 did the same with only their command line and Python package, so they
-//! left no latch or re-entrant lock, and their tickets have no JSON form. `acquire` took the lease
-//! with a chosen token, which is therefore the last line of `acquire.jsonl` instead of a ticket.
+//! | Release | First to write | Also left |
+//! |---|---|---|
+//! | 0.1.0 | SQLite layout 3, Redis record `fl2`, ticket version 1 | |
+//! | 0.1.1 | Ticket version 2 | A latch and a lease with a chosen token. On Redis, a re-entrant lock, a waiter for `permits`, and a chosen token in each redislock dialect. |
+//! | 0.1.2 | PostgreSQL layout 1, which `pg_dump` saved | The same as 0.1.1 |
+//! | 0.1.16 | | A lease with a chosen token, as the last line of `acquire.jsonl`, and the output of the other commands in `json` |
 
 use std::{
     fs,
@@ -44,19 +37,7 @@ struct Release(&'static str);
 const V0_1_0: Release = Release("0.1.0");
 const V0_1_1: Release = Release("0.1.1");
 const V0_1_2: Release = Release("0.1.2");
-const V0_1_3: Release = Release("0.1.3");
-const V0_1_4: Release = Release("0.1.4");
-const V0_1_5: Release = Release("0.1.5");
-const V0_1_6: Release = Release("0.1.6");
-const V0_1_7: Release = Release("0.1.7");
-const V0_1_8: Release = Release("0.1.8");
-const V0_1_9: Release = Release("0.1.9");
-const V0_1_10: Release = Release("0.1.10");
-const V0_1_11: Release = Release("0.1.11");
-const V0_1_12: Release = Release("0.1.12");
-const V0_1_13: Release = Release("0.1.13");
-const V0_1_14: Release = Release("0.1.14");
-const V0_1_15: Release = Release("0.1.15");
+const LAST: Release = Release("0.1.16");
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
@@ -212,493 +193,90 @@ async fn check(release: Release, store: &str, url: &str, tickets: &[&str]) {
     }
 }
 
+/// Each release, with the tickets that it left on every store.
+const RELEASES: [(Release, &[&str]); 4] = [
+    (V0_1_0, &["ticket"]),
+    (V0_1_1, &["ticket", "ticket-chosen"]),
+    (V0_1_2, &["ticket", "ticket-chosen"]),
+    (LAST, &["ticket"]),
+];
+
 #[tokio::test]
-#[ignore = "slow"]
-async fn redis_records_of_0_1_0_are_fully_read_needs_extended() {
-    let server = V0_1_0.redis();
-    check(V0_1_0, "redis", &server.url(), &["ticket"]).await;
+async fn redis_records_are_fully_read() {
+    for (release, tickets) in RELEASES {
+        let server = release.redis();
+
+        check(release, "redis", &server.url(), tickets).await;
+    }
 }
 
 #[tokio::test]
-#[ignore = "slow"]
-async fn redis_records_of_0_1_1_are_fully_read_needs_extended() {
-    let server = V0_1_1.redis();
-    check(V0_1_1, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
-}
+async fn sqlite_files_are_fully_read() {
+    for (release, tickets) in RELEASES {
+        let folder = tempfile::tempdir().unwrap();
 
-#[tokio::test]
-#[ignore = "slow"]
-async fn redis_records_of_0_1_2_are_fully_read_needs_extended() {
-    let server = V0_1_2.redis();
-    check(V0_1_2, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn redis_records_of_0_1_3_are_fully_read_needs_extended() {
-    let server = V0_1_3.redis();
-    check(V0_1_3, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn redis_records_of_0_1_4_are_fully_read_needs_extended() {
-    let server = V0_1_4.redis();
-    check(V0_1_4, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn redis_records_of_0_1_5_are_fully_read_needs_extended() {
-    let server = V0_1_5.redis();
-    check(V0_1_5, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn redis_records_of_0_1_6_are_fully_read_needs_extended() {
-    let server = V0_1_6.redis();
-    check(V0_1_6, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn redis_records_of_0_1_7_are_fully_read_needs_extended() {
-    let server = V0_1_7.redis();
-    check(V0_1_7, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn redis_records_of_0_1_8_are_fully_read_needs_extended() {
-    let server = V0_1_8.redis();
-    check(V0_1_8, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-async fn redis_records_of_0_1_9_are_fully_read() {
-    let server = V0_1_9.redis();
-    check(V0_1_9, "redis", &server.url(), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn redis_records_of_0_1_10_are_fully_read() {
-    let server = V0_1_10.redis();
-    check(V0_1_10, "redis", &server.url(), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn redis_records_of_0_1_11_are_fully_read() {
-    let server = V0_1_11.redis();
-    check(V0_1_11, "redis", &server.url(), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn redis_records_of_0_1_12_are_fully_read() {
-    let server = V0_1_12.redis();
-    check(V0_1_12, "redis", &server.url(), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn redis_records_of_0_1_13_are_fully_read() {
-    let server = V0_1_13.redis();
-
-    check(V0_1_13, "redis", &server.url(), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn redis_records_of_0_1_14_are_fully_read() {
-    let server = V0_1_14.redis();
-
-    check(V0_1_14, "redis", &server.url(), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn redis_records_of_0_1_15_are_fully_read() {
-    let server = V0_1_15.redis();
-
-    check(V0_1_15, "redis", &server.url(), &["ticket"]).await;
+        check(release, "sqlite", &release.sqlite(folder.path()), tickets).await;
+    }
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_2_is_fully_read_needs_extended_needs_postgres() {
-    check_table(V0_1_2, &["ticket", "ticket-chosen"]).await;
-}
+async fn tables_are_fully_read_needs_postgres() {
+    let [_, _, with_table @ ..] = RELEASES;
 
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_3_is_fully_read_needs_extended_needs_postgres() {
-    check_table(V0_1_3, &["ticket", "ticket-chosen"]).await;
-}
+    for (release, tickets) in with_table {
+        let server = release.postgres();
 
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_4_is_fully_read_needs_extended_needs_postgres() {
-    check_table(V0_1_4, &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_5_is_fully_read_needs_extended_needs_postgres() {
-    check_table(V0_1_5, &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_6_is_fully_read_needs_extended_needs_postgres() {
-    check_table(V0_1_6, &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_7_is_fully_read_needs_extended_needs_postgres() {
-    check_table(V0_1_7, &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_8_is_fully_read_needs_extended_needs_postgres() {
-    check_table(V0_1_8, &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_9_is_fully_read_needs_postgres() {
-    check_table(V0_1_9, &["ticket"]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_10_is_fully_read_needs_postgres() {
-    check_table(V0_1_10, &["ticket"]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_11_is_fully_read_needs_postgres() {
-    check_table(V0_1_11, &["ticket"]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_12_is_fully_read_needs_postgres() {
-    check_table(V0_1_12, &["ticket"]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_13_is_fully_read_needs_postgres() {
-    check_table(V0_1_13, &["ticket"]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_14_is_fully_read_needs_postgres() {
-    check_table(V0_1_14, &["ticket"]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn table_of_0_1_15_is_fully_read_needs_postgres() {
-    check_table(V0_1_15, &["ticket"]).await;
-}
-
-async fn check_table(release: Release, tickets: &[&str]) {
-    let server = release.postgres();
-    check(release, "postgres", &server.url(), tickets).await;
-
-    let fixture = release.fixture(&server.url());
-    let init = fixture.run(["init", "--json"]).objects();
-    assert_covers(&init.into(), &release.recorded("postgres/init").into(), &["store", "state"]);
-    assert_keeps_checks(&fixture, release.recorded("postgres/doctor"));
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn sqlite_file_of_0_1_0_is_fully_read_needs_extended() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_0, "sqlite", &V0_1_0.sqlite(folder.path()), &["ticket"]).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn sqlite_file_of_0_1_1_is_fully_read_needs_extended() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_1, "sqlite", &V0_1_1.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_2_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_2, "sqlite", &V0_1_2.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_3_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_3, "sqlite", &V0_1_3.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn sqlite_file_of_0_1_4_is_fully_read_needs_extended() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_4, "sqlite", &V0_1_4.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_5_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_5, "sqlite", &V0_1_5.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn sqlite_file_of_0_1_6_is_fully_read_needs_extended() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_6, "sqlite", &V0_1_6.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_7_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_7, "sqlite", &V0_1_7.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_8_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_8, "sqlite", &V0_1_8.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_9_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_9, "sqlite", &V0_1_9.sqlite(folder.path()), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_10_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_10, "sqlite", &V0_1_10.sqlite(folder.path()), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_11_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_11, "sqlite", &V0_1_11.sqlite(folder.path()), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_12_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-    check(V0_1_12, "sqlite", &V0_1_12.sqlite(folder.path()), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_13_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-
-    check(V0_1_13, "sqlite", &V0_1_13.sqlite(folder.path()), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_14_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-
-    check(V0_1_14, "sqlite", &V0_1_14.sqlite(folder.path()), &["ticket"]).await;
-}
-
-#[tokio::test]
-async fn sqlite_file_of_0_1_15_is_fully_read() {
-    let folder = tempfile::tempdir().unwrap();
-
-    check(V0_1_15, "sqlite", &V0_1_15.sqlite(folder.path()), &["ticket"]).await;
+        check(release, "postgres", &server.url(), tickets).await;
+    }
 }
 
 #[tokio::test]
 async fn version_2_tickets_are_adopted() {
-    let releases = [
-        V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8, V0_1_9, V0_1_10, V0_1_11,
-        V0_1_12, V0_1_13, V0_1_14, V0_1_15,
-    ];
+    let server = V0_1_1.redis();
 
-    for release in releases {
-        let server = release.redis();
-        for dialect in ["redislock", "redislock-fenced"] {
-            let ticket = release.ticket(&format!("redis/ticket-{dialect}"));
-            assert_eq!(ticket.version(), 2);
-            let client = Client::builder(server.url()).dialect(dialect).build().unwrap();
-            let guard = client.adopt(ticket).await.unwrap();
-            assert_eq!(guard.release().await, Released::Held, "{dialect}");
-            assert!(!client.is_locked(dialect).await.unwrap(), "{dialect}");
-        }
+    for dialect in ["redislock", "redislock-fenced"] {
+        let ticket = V0_1_1.ticket(&format!("redis/ticket-{dialect}"));
+        assert_eq!(ticket.version(), 2);
+
+        let client = Client::builder(server.url()).dialect(dialect).build().unwrap();
+        let guard = client.adopt(ticket).await.unwrap();
+
+        assert_eq!(guard.release().await, Released::Held, "{dialect}");
+        assert!(!client.is_locked(dialect).await.unwrap(), "{dialect}");
     }
 }
 
 #[test]
-fn json_keeps_the_fields_of_0_1_1() {
-    check_json(V0_1_1);
+#[ignore = "needs PostgreSQL"]
+fn json_of_init_and_doctor_keeps_its_fields_needs_postgres() {
+    let server = LAST.postgres();
+    let fixture = LAST.fixture(&server.url());
+
+    let init = fixture.run(["init", "--json"]).objects();
+
+    assert_covers(&init.into(), &LAST.recorded("postgres/init").into(), &["store", "state"]);
+    assert_keeps_checks(&fixture, LAST.recorded("postgres/doctor"));
 }
 
 #[test]
-fn json_keeps_the_fields_of_0_1_2() {
-    check_json(V0_1_2);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_3() {
-    check_json(V0_1_3);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_4() {
-    check_json(V0_1_4);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_5() {
-    check_json(V0_1_5);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_6() {
-    check_json(V0_1_6);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_7() {
-    check_json(V0_1_7);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_8() {
-    check_json(V0_1_8);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_9() {
-    check_json(V0_1_9);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_10() {
-    check_json(V0_1_10);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_11() {
-    check_json(V0_1_11);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_12() {
-    check_json(V0_1_12);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_13() {
-    check_json(V0_1_13);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_14() {
-    check_json(V0_1_14);
-}
-
-#[test]
-fn json_keeps_the_fields_of_0_1_15() {
-    check_json(V0_1_15);
-}
-
-#[test]
-fn run_report_keeps_its_released_fields() {
+fn run_report_keeps_its_fields() {
     let server = RedisServer::start();
-    let releases = [
-        V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7, V0_1_8, V0_1_9, V0_1_10, V0_1_11, V0_1_12,
-        V0_1_13, V0_1_14, V0_1_15,
-    ];
+    let fixture = LAST.fixture(&server.url());
 
-    for release in releases {
-        let fixture = release.fixture(&server.url());
-        assert_eq!(fixture.run(["run", "job", "--report", "report", "--", "true"]).code, 0);
-        let varying = ["wait_ms", "hold_ms", "fencing_token", "host", "started_at", "finished_at"];
-        let report = objects(&fixture.read("report"));
-        assert_covers(&report.into(), &release.recorded("json/report").into(), &varying);
-    }
+    assert_eq!(fixture.run(["run", "job", "--report", "report", "--", "true"]).code, 0);
+
+    let varying = ["wait_ms", "hold_ms", "fencing_token", "host", "started_at", "finished_at"];
+    let report = objects(&fixture.read("report"));
+    assert_covers(&report.into(), &LAST.recorded("json/report").into(), &varying);
 }
 
 #[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_3() {
-    check_json_of_resize_and_of_one_holder(V0_1_3);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_4() {
-    check_json_of_resize_and_of_one_holder(V0_1_4);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_5() {
-    check_json_of_resize_and_of_one_holder(V0_1_5);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_6() {
-    check_json_of_resize_and_of_one_holder(V0_1_6);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_7() {
-    check_json_of_resize_and_of_one_holder(V0_1_7);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_8() {
-    check_json_of_resize_and_of_one_holder(V0_1_8);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_9() {
-    check_json_of_resize_and_of_one_holder(V0_1_9);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_10() {
-    check_json_of_resize_and_of_one_holder(V0_1_10);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_11() {
-    check_json_of_resize_and_of_one_holder(V0_1_11);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_12() {
-    check_json_of_resize_and_of_one_holder(V0_1_12);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_13() {
-    check_json_of_resize_and_of_one_holder(V0_1_13);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_14() {
-    check_json_of_resize_and_of_one_holder(V0_1_14);
-}
-
-#[test]
-fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_15() {
-    check_json_of_resize_and_of_one_holder(V0_1_15);
-}
-
-fn check_json_of_resize_and_of_one_holder(release: Release) {
+fn json_of_resize_and_of_one_holder_keeps_its_fields() {
     let server = RedisServer::start();
-    let fixture = release.fixture(&server.url());
+    let fixture = LAST.fixture(&server.url());
     let check = |command, arguments: &[&str]| {
-        assert_json(release, command, &fixture.run([arguments, &["--json"]].concat()).stdout);
+        assert_json(command, &fixture.run([arguments, &["--json"]].concat()).stdout);
     };
     let number = |name| fixture.run(["show", name, "--json"]).objects()[0]["number"].to_string();
 
@@ -713,30 +291,30 @@ fn check_json_of_resize_and_of_one_holder(release: Release) {
     fixture.release_holders();
 }
 
-/// Asserts that `output` has every field that the release printed for `command`.
-fn assert_json(release: Release, command: &str, output: &str) {
+/// Asserts that `output` has every field that the last release printed for `command`.
+fn assert_json(command: &str, output: &str) {
     let grant = ["token_hash", "fencing_token", "number", "ttl_ms", "validity_ms"];
     let varying = [&grant[..], &["host", "pid", "since", "at", "store"]].concat();
-    let recorded = release.recorded(&format!("json/{command}"));
+    let recorded = LAST.recorded(&format!("json/{command}"));
     assert_covers(&objects(output).into(), &recorded.into(), &varying);
 }
 
-fn check_json(release: Release) {
+#[test]
+fn json_of_the_other_commands_keeps_its_fields() {
     let server = RedisServer::start();
-    let fixture = release.fixture(&server.url());
-    let check = |command: &str, output: &str| assert_json(release, command, output);
+    let fixture = LAST.fixture(&server.url());
 
     let token = fixture.acquire(&["job"]);
-    check("renew", &fixture.run(["renew", "job", "--json", "--token", &token]).stdout);
+    assert_json("renew", &fixture.run(["renew", "job", "--json", "--token", &token]).stdout);
     let mut watch = fixture.start(["watch", "job", "--json"]);
     watch.wait_for_stdout(LIMIT, "}\n");
-    check("watch", &watch.stdout());
+    assert_json("watch", &watch.stdout());
     drop(watch);
-    check("release", &fixture.run(["release", "job", "--json", "--token", &token]).stdout);
-    check("run", &fixture.run(["run", "job", "--json", "--", "true"]).stderr);
-    check("revoke", &fixture.run(["revoke", "job", "--json"]).stdout);
-    check("init", &fixture.run(["init", "--yes", "--json"]).stdout);
-    assert_keeps_checks(&fixture, release.recorded("json/doctor"));
+    assert_json("release", &fixture.run(["release", "job", "--json", "--token", &token]).stdout);
+    assert_json("run", &fixture.run(["run", "job", "--json", "--", "true"]).stderr);
+    assert_json("revoke", &fixture.run(["revoke", "job", "--json"]).stdout);
+    assert_json("init", &fixture.run(["init", "--yes", "--json"]).stdout);
+    assert_keeps_checks(&fixture, LAST.recorded("json/doctor"));
 }
 
 /// Asserts that `doctor` still makes each recorded check. New ones may appear between them.

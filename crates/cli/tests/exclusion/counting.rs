@@ -69,15 +69,10 @@ fn the_released_binary_and_this_one_exclude_each_other_needs_release() {
 
     let server = Postgres::start();
     let fixture = Fixture::at(&server.url());
-    // The release creates the table. Those before 0.1.2 reject the URL instead.
+    // The release creates the table.
     let mut first = fixture.shell(&format!("\"{released}\" run counter -- true"));
-    let first = finish_within(COUNTED_WITHIN, &mut first);
-    if first.code == 0 {
-        count_with(&programs, &fixture, 8, 20, "");
-    } else {
-        assert!(matches!(first.code, 64 | 78), "only an unknown store is expected: {first:?}");
-        assert_eq!(server.sql("SELECT to_regclass('fencelock_locks')"), "");
-    }
+    assert_eq!(finish_within(COUNTED_WITHIN, &mut first).code, 0);
+    count_with(&programs, &fixture, 8, 20, "");
 }
 
 /// Only a client that stays connected inserts a row with a single statement.
@@ -92,11 +87,7 @@ async fn the_released_binary_and_a_connected_client_share_new_names_needs_releas
         finish_within(COUNTED_WITHIN, &mut fixture.shell(&script)).code
     };
 
-    let first = acquire("first");
-    if first != 0 {
-        assert!(matches!(first, 64 | 78), "only releases before 0.1.2 reject the URL");
-        return;
-    }
+    assert_eq!(acquire("first"), 0);
 
     let client = fencelock::connect(server.url()).await.unwrap();
     for number in 0..10 {

@@ -1,4 +1,4 @@
-//! Calls the native scripts of a released version, as a client of that version would.
+//! Calls the native scripts of the last release, as its clients do.
 
 use std::{fs, path::Path, process::Command};
 
@@ -21,14 +21,6 @@ pub(crate) struct Release {
     join: redis::Script,
     release: redis::Script,
     renew: redis::Script,
-    has_envelope: bool,
-}
-
-fn released(argument: &str) -> String {
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/released");
-    let output = Command::new(program).arg(argument).output().expect("testing/released runs");
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).expect("text")
 }
 
 /// Returns the files in the first `call` of `source`, with its preludes expanded.
@@ -46,37 +38,37 @@ fn files<'a>(source: &'a str, call: &str, preludes: &'a str) -> Vec<&'a str> {
 }
 
 impl Release {
-    /// Reads every release from the git history.
-    pub(crate) fn all() -> Vec<Self> {
-        let folders = released("--list").lines().map(released).collect::<Vec<_>>();
-        folders.iter().map(|folder| Self::read(Path::new(folder.trim()))).collect()
+    /// Reads the last release from the git history.
+    pub(crate) fn last() -> Self {
+        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/released");
+        let output = Command::new(program).output().expect("testing/released runs");
+        assert!(output.status.success(), "{output:?}");
+
+        let folder = String::from_utf8(output.stdout).expect("text");
+        Self::read(Path::new(folder.trim()))
     }
 
     fn read(folder: &Path) -> Self {
-        let read = |path: &str| fs::read_to_string(folder.join("crates/redis/src").join(path)).ok();
+        let source = folder.join("crates/redis/src");
+        let read = |path: &str| fs::read_to_string(source.join(path)).expect("the file exists");
         let envelope = read("scripts/envelope.lua");
-        let preludes = read("protocol/prelude.rs").unwrap_or_default();
+        let preludes = read("protocol/prelude.rs");
+
         // The first `script!` of an operation's module lists the script's files.
         let script = |operation: &str| {
-            let module = read(&format!("dialects/native/{operation}.rs"))
-                .or_else(|| read(&format!("native/{operation}.rs")))
-                .expect("the module exists");
-            let body: String = files(&module, "script!(", &preludes)
-                .iter()
-                .map(|file| read(&format!("scripts/{}", file.trim_start_matches("../scripts/"))))
-                .collect::<Option<_>>()
-                .expect("the files exist");
-            redis::Script::new(&match &envelope {
-                Some(end) => format!("local wrote local function main() {body}\nend\n{end}"),
-                None => body,
-            })
+            let module = read(&format!("dialects/native/{operation}.rs"));
+            let files = files(&module, "script!(", &preludes);
+            let body: String = files.iter().map(|file| read(&format!("scripts/{file}"))).collect();
+            redis::Script::new(&format!(
+                "local wrote local function main() {body}\nend\n{envelope}"
+            ))
         };
+
         Self {
             acquire: script("acquire"),
             join: script("join"),
             release: script("release"),
             renew: script("renew"),
-            has_envelope: envelope.is_some(),
         }
     }
 
@@ -100,15 +92,11 @@ impl Release {
             Request::Renew(batch) => (&self.renew, renew_arguments(&batch[0]), RENEWAL_CODE),
             _ => return None,
         };
-        let mut call = script.key(key);
-        call.arg(arguments);
-        let reply: String = if self.has_envelope {
-            // Version 0.1.1 pairs the tag with the result, and later versions join them.
-            let parts: Vec<String> = call.arg("!").invoke(connection).expect("a reply");
-            parts.concat().strip_prefix('!').expect("the tag").to_owned()
-        } else {
-            call.invoke(connection).expect("a reply")
-        };
+
+        let tagged: String =
+            script.key(key).arg(arguments).arg("!").invoke(connection).expect("a reply");
+        let reply = tagged.strip_prefix('!').expect("the tag");
+
         let at = StoreTime::from_micros(reply[..TIME_DIGITS].parse().expect("a time"));
         Some((at, char::from(reply.as_bytes()[code_at])))
     }

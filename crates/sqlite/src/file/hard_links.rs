@@ -1,11 +1,10 @@
 //! Handles a database that has several hard links, each of which can get its own [log](crate::file::log).
 //!
-//! A link made by a backup tool is harmless and must not disturb the original name. Version 0.1.0,
-//! however, takes locks through any link, so its log has to be found after the fact.
+//! A link made by a backup tool is harmless and must not disturb the original name. A program
+//! that writes through a link leaves its own log, which has to be found after the fact.
 //!
 //! A holder can occasionally overlook a link in another folder if the operating system has more
-//! than about 60 file locks. While only 0.1.0 has the file open, newer clients may accept such a
-//! link too.
+//! than about 60 file locks.
 //!
 //! The extended attribute `user.fencelock.name` identifies the original name among hard links. On a
 //! file system without such attributes, a linked file opens only under a name that has a `-wal`

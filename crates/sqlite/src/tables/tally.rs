@@ -1,8 +1,7 @@
 //! Totals over the share rows of a name, which spare an operation from reading them all.
 //!
-//! The tally is stored in the padding of the lock's `crowd` column. Every version rewrites that
-//! column whenever it changes a share, and versions up to 0.1.1 write zeros there. A stored tally is
-//! therefore exact or absent.
+//! The tally is stored in the padding of the lock's `crowd` column. That column is rewritten
+//! whenever a share changes, so a stored tally is exact. Zeros mean that there is none.
 
 use fencelock_core::{Binding, Metadata, Share, SharedHolders, StoreTime, Token};
 

@@ -85,9 +85,9 @@ async fn a_full_semaphore_reclaims_only_the_permits_of_an_exited_process() {
     assert!(join(&store, &mode, 12).await.is_none());
 }
 
-/// Edits the file as versions up to 0.1.1 do when they add a share.
+/// Adds a share without a tally, as stored files can have them.
 #[tokio::test]
-async fn share_added_by_an_older_version_counts_towards_the_limit() {
+async fn share_without_a_tally_counts_towards_the_limit() {
     let folder = tempfile::tempdir().unwrap();
     let (store, _) = open(&folder.path().join("locks.db"));
     let mode = Mode::Permits { permits: 1, limit: 42 };

@@ -279,7 +279,7 @@ async fn original_name_works_after_plain_sqlite_removed_the_log_of_a_linked_file
     assert_contender_sees(&holder.path(""), "Busy");
 }
 
-/// A non-empty file stands in for the log that version 0.1.0 leaves beside a link.
+/// A non-empty file stands in for the log that a write through a link leaves beside it.
 #[tokio::test]
 async fn write_through_a_link_voids_leases_until_the_link_is_removed() {
     let holder = Holder::new().await;

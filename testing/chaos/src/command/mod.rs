@@ -109,8 +109,8 @@ impl<'a> Job<'a> {
     fn start(&self, context: &Context<'_>) -> Running {
         let (target, client, from) = (&context.target, self.role as usize, now());
         let is_old = client >= context.upgraded.load(Ordering::Relaxed);
-        let released = context.released.as_ref().filter(|_| is_old);
-        let binary = released.map_or_else(|| context.options.binary(), |it| it.path.clone());
+        let released = context.options.released.clone().filter(|_| is_old);
+        let binary = released.unwrap_or_else(|| context.options.binary());
         let route = if self.role == Role::Leader { Route::Proxied } else { Route::Direct };
         let mut command = context.command(&binary, route);
         command.args(self.flags().split(' '));
@@ -151,8 +151,7 @@ impl<'a> Job<'a> {
         command.arg(serde_json::to_string(&settings).expect("settings serialise"));
         // All scenarios share one spawning thread. Time spent waiting for it is not the command's.
         let process = Process::spawn(command);
-        let has_short_claims = released.is_some_and(|it| it.has_short_claims);
-        Running { process, from: now(), wait: self.wait, label: self.flags(), has_short_claims }
+        Running { process, from: now(), wait: self.wait, label: self.flags() }
     }
 }
 
@@ -161,7 +160,6 @@ struct Running {
     from: Time,
     wait: Duration,
     label: String,
-    has_short_claims: bool,
 }
 
 impl Running {
@@ -192,8 +190,7 @@ impl Running {
         if code == BUSY {
             context.recorder.record(&Event::Overdue { deadline: self.from + self.wait, at: to });
         }
-        let is_expected = expected.contains(&code) || self.has_short_claims && code == LOST;
-        if !is_expected {
+        if !expected.contains(&code) {
             // Short waits and a quorum's node timeout can expire without a measurable stall.
             let is_hurried = self.wait < PATIENCE || context.target.store == Store::Quorum;
             let failure = match code {

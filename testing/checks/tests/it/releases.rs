@@ -1,4 +1,4 @@
-//! Checks the version and the fixtures against the list in `testing/released`.
+//! Checks the version and the fixtures against the release in `testing/released`.
 
 use std::{
     path::{Path, PathBuf},
@@ -9,10 +9,12 @@ fn testing() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-fn releases() -> Vec<String> {
-    let output = Command::new(testing().join("released")).arg("--list").output().expect("it runs");
-    assert!(output.status.success() && !output.stdout.is_empty(), "{output:?}");
-    String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
+fn last_release() -> String {
+    let output =
+        Command::new(testing().join("released")).arg("--version").output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+
+    String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
 fn numbers(version: &str) -> Vec<u32> {
@@ -20,16 +22,16 @@ fn numbers(version: &str) -> Vec<u32> {
 }
 
 #[test]
-fn version_is_newer_than_every_release() {
+fn version_is_newer_than_the_last_release() {
     let version = env!("CARGO_PKG_VERSION");
-    for release in releases() {
-        assert!(numbers(version) > numbers(&release), "{release} is released: raise {version}");
-    }
+    let release = last_release();
+
+    assert!(numbers(version) > numbers(&release), "{release} is released: raise {version}");
 }
 
 #[test]
-fn every_release_has_fixtures() {
-    for release in releases() {
-        assert!(testing().join("fixtures").join(&release).is_dir(), "{release} has no fixtures");
-    }
+fn last_release_has_fixtures() {
+    let release = last_release();
+
+    assert!(testing().join("fixtures").join(&release).is_dir(), "{release} has no fixtures");
 }

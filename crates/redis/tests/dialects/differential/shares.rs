@@ -1,13 +1,12 @@
 //! Compares the native scripts with `LockTable` on a shared lock, with and without a summary.
 //!
-//! Every decision, fencing token and stored share must match, also when released versions send some
+//! Every decision, fencing token and stored share must match, also when the last release sends some
 //! of the requests. The invariants of `shares.lua` are checked after each step. Only these parts of
 //! a reply to a contender may differ:
 //!
 //! - The remaining time may be too short.
 //! - The metadata may be that of any holder with the highest fencing token, which the holds of a
 //!   re-entrant owner or the parties of a barrier share.
-//! - The unattended flag may miss a change by a released version.
 
 use std::{cell::Cell, collections::HashMap, time::Duration};
 
@@ -58,17 +57,24 @@ struct Step {
     queue: Queue,
     token: Index,
     mode: Index,
-    version: Index,
+    is_from_last_release: bool,
 }
 
 fn step(operation: impl Strategy<Value = Operation>) -> impl Strategy<Value = Step> {
     let ttl = select(vec![3_000u64, 20_000, 20_000, 60_000]);
     let entry = prop::option::weighted(0.7, (select(vec![3_000u64, 10_000]), Just(30_000u64)));
     let rarely = || prop::bool::weighted(0.1);
-    (operation, ttl, entry, rarely(), prop::bool::ANY, any::<[Index; 3]>()).prop_map(
-        |(operation, ttl_ms, entry_ms, barging, unattended, [token, mode, version])| {
+    (operation, ttl, entry, rarely(), any::<[bool; 2]>(), any::<[Index; 2]>()).prop_map(
+        |(
+            operation,
+            ttl_ms,
+            entry_ms,
+            barging,
+            [unattended, is_from_last_release],
+            [token, mode],
+        )| {
             let queue = Queue { entry_ms, listener: Some(0), reserve: 0, barging, unattended };
-            Step { operation, ttl_ms, queue, token, mode, version }
+            Step { operation, ttl_ms, queue, token, mode, is_from_last_release }
         },
     )
 }
@@ -105,7 +111,7 @@ struct Pair<'a> {
     server: &'a RedisServer,
     store: &'a RedisStore,
     subscriber: &'a Subscriber,
-    releases: &'a [Release],
+    release: Option<&'a Release>,
     connection: redis::Connection,
     table: LockTable,
     fixture: Fixture,
@@ -165,8 +171,7 @@ impl Pair<'_> {
     async fn run(&mut self, step: &Step, mode: &Mode) -> bool {
         let Some(call) = self.call(step, mode) else { return false };
         let request = self.fixture.request(&call, self.now);
-        // The current version sends at least half of the requests.
-        let release = self.releases.get(step.version.index(2 * self.releases.len() + 1));
+        let release = self.release.filter(|_| step.is_from_last_release);
         match release.and_then(|release| release.send(&mut self.connection, KEY, &request)) {
             Some((at, code)) => {
                 self.now = StoreNow::same(at);
@@ -192,9 +197,6 @@ impl Pair<'_> {
                 share.fencing_token == exact.fencing_token && share.metadata == found.metadata
             }) {
                 exact.metadata = found.metadata.clone();
-            }
-            if !self.releases.is_empty() {
-                exact.unattended = found.unattended;
             }
         }
         assert_eq!(found, expected, "{call:?}: the server, then the table");
@@ -260,19 +262,19 @@ fn codes(response: &Response) -> &'static str {
     }
 }
 
-fn compare_sequences(releases: &[Release], cases: Cases) {
-    compare_sequences_after(1, releases, cases);
+fn compare_sequences(release: Option<&Release>, cases: Cases) {
+    compare_sequences_after(1, release, cases);
 
-    let summaries = compare_sequences_after(13, releases, cases);
+    let summaries = compare_sequences_after(13, release, cases);
     assert!(summaries > 5 * cases.count, "only {summaries} steps left a summary");
 }
 
 /// Runs sequences that start with `first_holders` acquires. Returns how many steps left a summary.
-fn compare_sequences_after(first_holders: usize, releases: &[Release], cases: Cases) -> u32 {
+fn compare_sequences_after(first_holders: usize, release: Option<&Release>, cases: Cases) -> u32 {
     let harness = Harness::start();
     let Harness { subscription, subscriber, store, server, runtime } = &harness;
     // Wakeups from another connection are not ordered with our replies.
-    let listeners = if releases.is_empty() { vec![subscription.listener] } else { Vec::new() };
+    let listeners = if release.is_none() { vec![subscription.listener] } else { Vec::new() };
     let summaries = Cell::new(0);
     let first = prop::collection::vec(step(Just(Operation::Acquire)), first_holders);
     let sequence = (modes(), first, prop::collection::vec(step(operation()), 1..100));
@@ -281,7 +283,7 @@ fn compare_sequences_after(first_holders: usize, releases: &[Release], cases: Ca
             server,
             store,
             subscriber,
-            releases,
+            release,
             connection: server.connect(),
             table: LockTable::default(),
             fixture: Fixture {
@@ -305,17 +307,17 @@ fn extended_cases() -> Cases {
 
 #[test]
 fn current_scripts_match_the_table_in_a_sample() {
-    compare_sequences(&[], Cases::sample(20));
+    compare_sequences(None, Cases::sample(20));
 }
 
 #[test]
 #[ignore = "slow"]
 fn current_scripts_match_the_table_needs_extended() {
-    compare_sequences(&[], extended_cases());
+    compare_sequences(None, extended_cases());
 }
 
 #[test]
 #[ignore = "needs the git history"]
 fn released_and_current_scripts_match_the_table_needs_extended_needs_history() {
-    compare_sequences(&Release::all(), extended_cases());
+    compare_sequences(Some(&Release::last()), extended_cases());
 }

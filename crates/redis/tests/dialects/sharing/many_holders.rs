@@ -230,48 +230,21 @@ async fn damaged_share_beside_a_summary_is_foreign_and_untouched() {
     }
 }
 
-/// The only write of a released version that keeps the summary is a renewal within the record's end.
-#[tokio::test]
-#[ignore = "needs the git history"]
-async fn summary_left_by_a_released_renewal_admits_on_time_needs_extended_needs_history() {
-    for old in Release::all() {
-        let server = RedisServer::builder().clock().start();
-        let store = store_at(&server.url(), Dialect::Native);
-        let _ = hold(&store, &permit(12), 11, LONG_MS).await;
-        let renewed = hold(&store, &permit(12), 1, LONG_MS / 4).await[0];
-        let record = || query::<String>(&server, &["HGET", KEY, "r"]);
-        let before = record();
-        let renewal = Request::Renew(vec![RenewRequest::new(name("k"), renewed, ttl(LONG_MS / 2))]);
-        let (_, code) =
-            old.send(&mut server.connect(), KEY, &renewal).expect("renewals are supported");
-        assert_eq!((code, record()), ('k', before));
-
-        // The summary's earliest end has passed, but the share has not expired.
-        server.clock().advance(Duration::from_millis(LONG_MS / 3));
-        assert!(matches!(
-            send_acquire(&store, &request(&permit(12), LONG_MS)).await,
-            Acquired::Busy(_)
-        ));
-        server.clock().advance(Duration::from_millis(LONG_MS / 3));
-        let _ = hold(&store, &permit(12), 1, LONG_MS).await;
-    }
-}
-
 /// Releasing the share that ends last leaves the record's end too early.
 #[tokio::test]
 #[ignore = "needs the git history"]
 async fn record_that_ends_early_excludes_a_released_writer_needs_extended_needs_history() {
-    for old in Release::all() {
-        let server = RedisServer::builder().clock().start();
-        let store = store_at(&server.url(), Dialect::Native);
-        let longest = hold(&store, &Mode::Shared, 2, LONG_MS).await;
-        let _ = hold(&store, &Mode::Shared, 10, LONG_MS / 4).await;
-        assert_eq!(release(&store, "k", longest[1]).await.expect("a reply"), Released::Held);
-        server.clock().advance(Duration::from_millis(LONG_MS / 2));
-        let send_old = |request| old.send(&mut server.connect(), KEY, &request).expect("a reply").1;
-        let writer = || Request::Acquire(request(&Mode::Exclusive, LONG_MS));
-        assert_eq!(send_old(writer()), 'b');
-        assert_eq!(send_old(Request::Release(ReleaseRequest::new(name("k"), longest[0]))), 'h');
-        assert_eq!(send_old(writer()), 'g');
-    }
+    let old = Release::last();
+    let server = RedisServer::builder().clock().start();
+    let store = store_at(&server.url(), Dialect::Native);
+    let longest = hold(&store, &Mode::Shared, 2, LONG_MS).await;
+    let _ = hold(&store, &Mode::Shared, 10, LONG_MS / 4).await;
+    assert_eq!(release(&store, "k", longest[1]).await.expect("a reply"), Released::Held);
+    server.clock().advance(Duration::from_millis(LONG_MS / 2));
+
+    let send_old = |request| old.send(&mut server.connect(), KEY, &request).expect("a reply").1;
+    let writer = || Request::Acquire(request(&Mode::Exclusive, LONG_MS));
+    assert_eq!(send_old(writer()), 'b');
+    assert_eq!(send_old(Request::Release(ReleaseRequest::new(name("k"), longest[0]))), 'h');
+    assert_eq!(send_old(writer()), 'g');
 }
