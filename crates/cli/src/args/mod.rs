@@ -225,7 +225,7 @@ impl Run {
 /// Start this on every candidate machine with the same --store. The leader runs COMMAND as `run`
 /// does, while the others wait. The longest-waiting candidate takes over when the leader exits, or
 /// within one TTL if it crashes. A leader that loses the lock or is revoked stops COMMAND and
-/// campaigns again.
+/// campaigns again. Each term is logged, unless you pass -q.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::elect())]
 pub(crate) struct Elect {

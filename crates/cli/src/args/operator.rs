@@ -29,6 +29,8 @@ pub(crate) struct Doctor {
     #[arg(value_name = "PREFIX")]
     pub(crate) prefix: Option<OsString>,
     /// Exit with 1 on warnings too
+    ///
+    /// A new version can add warnings. With --json, each has a `fix`, which can hold several commands.
     #[arg(long)]
     pub(crate) strict: bool,
     #[command(flatten)]

@@ -24,7 +24,8 @@ class TestStore:
     """An in-memory store whose clients compete as separate processes would.
 
     Its methods return at once, so they also suit asyncio tests. Leases follow the real clock.
-    Use `patch`, `hold` and `outage` in a `with` statement.
+    Use `patch`, `hold` and `outage` in a `with` statement. Under anyio, a fixture and its test
+    share one task, so a test that locks its fixture's name raises `AlreadyHeld`.
 
     It differs from a real store in these ways:
 
