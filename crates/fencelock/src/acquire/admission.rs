@@ -205,15 +205,17 @@ pub(super) async fn wait_locally(
         see_holder(wait, queue);
     }
 
-    let last_check = wait.deadline.last_check(Moment::START);
-    let mut is_admitted = handle.admitted(context, waiter, wait.deadline.cap(last_check)).await;
-    context.check_open()?;
-
-    if !is_admitted && !wait.is_over() {
-        request_last_check(context, queue);
-        is_admitted = handle.admitted(context, waiter, wait.deadline.end()).await;
+    let mut check = wait.check_after(Moment::START);
+    let is_admitted = loop {
+        let is_admitted = handle.admitted(context, waiter, wait.deadline.cap(check)).await;
         context.check_open()?;
-    }
+        if is_admitted || check == Moment::NEVER || wait.is_over() {
+            break is_admitted;
+        }
+
+        request_check(context, queue);
+        check = wait.check_after(check);
+    };
 
     if !is_admitted || wait.is_over() {
         see_holder(wait, queue);
@@ -232,7 +234,7 @@ fn see_holder(wait: &mut WaitState<'_>, queue: &Gate<Queue>) {
 }
 
 /// Makes a task that waits at the store repeat its request, unless one did so recently.
-fn request_last_check(context: &Context, queue: &Gate<Queue>) {
+fn request_check(context: &Context, queue: &Gate<Queue>) {
     let checker = queue.update(|queue, _| queue.take_checker(context.clock.now()));
     if let Some(checker) = checker {
         checker.request_retry();

@@ -206,7 +206,7 @@ impl QueueEntry {
         if self.is_queued() {
             wait.contention.note_queued();
         }
-        wait.share_last_check(self.tried_at);
+        wait.share_check(self.tried_at);
 
         let due = self.schedule.due().min(wait.next_check(self.tried_at));
         if due > self.context.clock.now() {

@@ -15,4 +15,5 @@ mod primitives;
 #[cfg(unix)] // The testkit starts no servers on Windows.
 mod real_stores;
 mod runtimes;
+mod silent_store;
 mod waivers;
