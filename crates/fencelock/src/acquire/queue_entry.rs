@@ -235,6 +235,9 @@ impl QueueEntry {
         }
         if let Some(next) = next {
             self.schedule.on_next(next, rt::jitter);
+            if self.context.store.capabilities().binding {
+                self.schedule.watch_holder(self.context.clock.now());
+            }
         }
         // If a hand-off is unusable, a request returns the same grant.
         if retry || granted.is_some() {

@@ -50,3 +50,22 @@ fn waiters_rarely_poll_and_are_notified_needs_extended() {
     println!("{notified} of {PROCESSES} acquired the lock without another request");
     assert!(notified > 0);
 }
+
+#[test]
+fn waiter_that_has_just_become_the_first_notices_a_killed_holder() {
+    let store = TestStore::sqlite();
+    let [mut holder, mut victim, mut waiter] = [(); 3].map(|()| Child::start(&store.url()));
+    holder.lock("a", "job", "default", LIMIT);
+    holder.granted("a");
+    for (child, id) in [(&mut victim, "b"), (&mut waiter, "c")] {
+        child.lock(id, "job", "default", LIMIT);
+        child.until_subscribed("job");
+    }
+
+    let (releasing, _) = holder.release("a");
+    victim.granted("b");
+    victim.kill();
+
+    let delay = waiter.granted("c").after(&releasing);
+    assert!(delay < HEARTBEAT / 2, "{delay:?}");
+}
