@@ -6,6 +6,8 @@
 use alloc::{string::String, sync::Arc, vec::Vec};
 use core::{fmt, str::FromStr};
 
+use crate::invisible::is_invisible;
+
 /// A lock name of 1 to 512 arbitrary bytes.
 ///
 /// `Display` and `Debug` escape control, bidirectional and zero-width characters, so a name cannot
@@ -106,7 +108,7 @@ impl fmt::Display for LockName {
 
         // Keep text in any script readable, but escape control and invisible characters.
         for character in text.chars() {
-            if is_escaped(character) {
+            if is_invisible(character) || character == '\\' {
                 write!(f, "{}", character.escape_default())?;
             } else {
                 write!(f, "{character}")?;
@@ -114,12 +116,6 @@ impl fmt::Display for LockName {
         }
         Ok(())
     }
-}
-
-fn is_escaped(character: char) -> bool {
-    let hidden = matches!(character,
-        '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}');
-    character.is_control() || character == '\\' || hidden
 }
 
 impl fmt::Debug for LockName {

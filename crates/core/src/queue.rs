@@ -14,7 +14,9 @@
 use alloc::vec::Vec;
 use core::{fmt, time::Duration};
 
-use crate::{Binding, Drift, FencingToken, Metadata, Mode, Moment, Retain, StoreTime, Token, Ttl};
+use crate::{
+    Binding, Drift, FencingToken, Metadata, Mode, Moment, Retain, StoreTime, Token, Ttl, lower_hex,
+};
 
 /// The address at which a process receives wakeups: 64 random bits, stored as 16 hexadecimal
 /// digits.
@@ -42,13 +44,8 @@ impl ListenerId {
     /// Parses the stored form.
     #[must_use]
     pub fn from_hex(hex: &[u8]) -> Option<Self> {
-        let lower = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-        if hex.len() != Self::DIGITS || !hex.iter().all(lower) {
-            return None;
-        }
-
-        let text = core::str::from_utf8(hex).ok()?;
-        u64::from_str_radix(text, 16).ok().map(Self)
+        let bytes = lower_hex::decode(hex)?;
+        Some(Self(u64::from_be_bytes(bytes)))
     }
 }
 
@@ -287,6 +284,19 @@ mod tests {
     fn a_hand_off_is_rejected_if_it_refers_to_another_poll() {
         for polled_at in [4_999_999, 5_000_001] {
             assert_eq!(left(5_400_000, StoreTime::from_micros(polled_at), Drift::DEFAULT), None);
+        }
+    }
+
+    #[test]
+    fn listener_id_is_16_lower_case_digits() {
+        let listener = ListenerId::from_u64(0x0123_4567_89ab_cdef);
+        assert_eq!(std::format!("{listener}"), "0123456789abcdef");
+        assert_eq!(ListenerId::from_hex(b"0123456789abcdef"), Some(listener));
+
+        for wrong in
+            ["", "0123456789ABCDEF", "+123456789abcdef", "0123456789abcd", "0123456789abcdef01"]
+        {
+            assert_eq!(ListenerId::from_hex(wrong.as_bytes()), None, "{wrong}");
         }
     }
 }

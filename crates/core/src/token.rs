@@ -3,6 +3,10 @@
 use alloc::string::String;
 use core::{fmt, str::FromStr};
 
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+
+use crate::lower_hex;
+
 /// A secret of 128 random bits, generated for each acquire attempt. It is enough to renew or
 /// release the lease.
 ///
@@ -32,21 +36,9 @@ impl Token {
     /// Returns the stored form, 32 lower-case hexadecimal digits.
     #[must_use]
     pub fn to_hex(&self) -> [u8; Self::HEX_CHARACTERS] {
-        // With no lookup table, the compiler can vectorise the loop.
-        const fn digit(half: u8) -> u8 {
-            const GAP_BEFORE_LETTERS: u8 = b'a' - b'9' - 1;
-            let gap = if half > 9 { GAP_BEFORE_LETTERS } else { 0 };
-            b'0' + half + gap
-        }
-
-        let mut hex = [0; Self::HEX_CHARACTERS];
-        for (index, byte) in self.0.into_iter().enumerate() {
-            let high = byte >> 4;
-            let low = byte & 0x0f;
-            hex[2 * index] = digit(high);
-            hex[2 * index + 1] = digit(low);
-        }
-        hex
+        let mut digits = [0; Self::HEX_CHARACTERS];
+        hex::encode_to_slice(self.0, &mut digits).expect("there are two digits for each byte");
+        digits
     }
 
     /// Returns the secret as 22 characters of unpadded URL-safe base64.
@@ -54,14 +46,7 @@ impl Token {
     /// The Go library redislock and its dialect use this form, so the two can exchange leases.
     #[must_use]
     pub fn reveal_base64url(&self) -> String {
-        let mut text = String::with_capacity(BASE64URL_CHARACTERS);
-        let mut bits = u128::from_be_bytes(self.0);
-        for _ in 0..BASE64URL_CHARACTERS {
-            let sextet = (bits >> TOP_SEXTET_SHIFT) as usize;
-            text.push(char::from(BASE64URL[sextet]));
-            bits <<= SEXTET_BITS;
-        }
-        text
+        URL_SAFE_NO_PAD.encode(self.0)
     }
 
     /// Parses the output of [`Token::reveal_base64url`].
@@ -70,29 +55,14 @@ impl Token {
     ///
     /// Fails on any other input, including non-zero trailing bits.
     pub fn from_base64url(text: &str) -> Result<Self, ParseTokenError> {
-        if text.len() != BASE64URL_CHARACTERS {
-            return Err(ParseTokenError);
-        }
-
-        let mut bits = 0_u128;
-        let mut filled_bits = 0;
-        for character in text.bytes() {
-            let sextet = sextet(character)?;
-            let at_top = u128::from(sextet) << TOP_SEXTET_SHIFT;
-            bits |= at_top >> filled_bits;
-            filled_bits += SEXTET_BITS;
-        }
-        let token = Self(bits.to_be_bytes());
-
-        // Four bits of the last character did not fit, and they must have been zero.
-        let is_canonical = token.reveal_base64url() == text;
-        if is_canonical { Ok(token) } else { Err(ParseTokenError) }
+        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| ParseTokenError)?;
+        bytes.try_into().map(Self).map_err(|_| ParseTokenError)
     }
 
     /// Returns the full secret as text. Share it only with code that may release the lock.
     #[must_use]
     pub fn reveal(&self) -> String {
-        self.to_hex().iter().map(|&digit| char::from(digit)).collect()
+        hex::encode(self.0)
     }
 
     /// Parses the stored form. Upper-case digits are rejected so that each token has one encoding.
@@ -101,35 +71,7 @@ impl Token {
     ///
     /// Fails unless the input is 32 lower-case hexadecimal digits.
     pub fn from_hex(hex: &[u8]) -> Result<Self, ParseTokenError> {
-        let hex: &[u8; Self::HEX_CHARACTERS] = hex.try_into().map_err(|_| ParseTokenError)?;
-        let mut bytes = [0; Self::BYTES];
-        for (byte, pair) in bytes.iter_mut().zip(hex.chunks_exact(2)) {
-            let high = digit(pair[0])?;
-            let low = digit(pair[1])?;
-            *byte = high << 4 | low;
-        }
-        Ok(Self(bytes))
-    }
-}
-
-const SEXTET_BITS: u32 = 6;
-/// The position of a token's six most significant bits.
-const TOP_SEXTET_SHIFT: u32 = u128::BITS - SEXTET_BITS;
-
-const BASE64URL_CHARACTERS: usize = 22;
-const BASE64URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
-/// Returns the six bits that a base64 character stands for.
-fn sextet(character: u8) -> Result<u32, ParseTokenError> {
-    let index = BASE64URL.iter().position(|known| *known == character).ok_or(ParseTokenError)?;
-    u32::try_from(index).map_err(|_| ParseTokenError)
-}
-
-fn digit(character: u8) -> Result<u8, ParseTokenError> {
-    match character {
-        b'0'..=b'9' => Ok(character - b'0'),
-        b'a'..=b'f' => Ok(character - b'a' + 10),
-        _ => Err(ParseTokenError),
+        lower_hex::decode(hex).map(Self).ok_or(ParseTokenError)
     }
 }
 
@@ -194,6 +136,16 @@ mod tests {
     }
 
     #[test]
+    fn stored_form_is_lower_case_hexadecimal() {
+        let token = Token::from_bytes(*b"\xff\xfe\xfd\x00lease of our");
+        let stored = "fffefd006c65617365206f66206f7572";
+
+        assert_eq!(token.to_hex(), stored.as_bytes());
+        assert_eq!(token.reveal(), stored);
+        assert_eq!(stored.to_uppercase().parse::<Token>(), Err(ParseTokenError));
+    }
+
+    #[test]
     fn display_shows_only_four_characters() {
         let token = Token::from_bytes([0xab; 16]);
         assert_eq!(token.to_string(), "abab…");
@@ -205,9 +157,16 @@ mod tests {
         let token = Token::from_bytes(*b"\xff\xfe\xfd\x00lease of our");
         assert_eq!(token.reveal_base64url(), "__79AGxlYXNlIG9mIG91cg");
         assert_eq!(Token::from_base64url("__79AGxlYXNlIG9mIG91cg"), Ok(token));
-        for wrong in
-            ["", "__79AGxlYXNlIG9mIG91c", "__79AGxlYXNlIG9mIG91ch", "//79AGxlYXNlIG9mIG91cg"]
-        {
+
+        for wrong in [
+            "",
+            "__79AGxlYXNlIG9mIG91",
+            "__79AGxlYXNlIG9mIG91c",
+            "__79AGxlYXNlIG9mIG91ch",
+            "__79AGxlYXNlIG9mIG91cgA",
+            "__79AGxlYXNlIG9mIG91cg==",
+            "//79AGxlYXNlIG9mIG91cg",
+        ] {
             assert_eq!(Token::from_base64url(wrong), Err(ParseTokenError), "{wrong}");
         }
     }

@@ -7,6 +7,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::sync::Mutex;
 
+use fencelock::store::core::invisible::is_invisible;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use unicode_width::UnicodeWidthChar as _;
 
@@ -150,26 +151,20 @@ fn has_room() -> bool {
 /// Half of the smallest margin between KILL and the end of a lease.
 const ROOM_WITHIN: Timespec = Timespec { tv_sec: 0, tv_nsec: 10_000_000 };
 
-/// Replaces line breaks and tabs with spaces, and removes other control characters.
+/// Replaces line breaks and tabs with spaces, and removes other invisible characters, which can
+/// spoof terminal output.
 pub(crate) fn clean(text: &str) -> String {
     let mut cleaned = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
             '\n' | '\r' | '\t' => cleaned.push(' '),
-            control if is_unsafe(control) => {}
+            // Persian and emoji are written with these joiners.
+            '\u{200c}' | '\u{200d}' => cleaned.push(character),
+            invisible if is_invisible(invisible) => {}
             other => cleaned.push(other),
         }
     }
     cleaned
-}
-
-/// Returns whether this is a control or bidirectional character, which can spoof terminal output.
-fn is_unsafe(character: char) -> bool {
-    let sets_direction = matches!(
-        character,
-        '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
-    );
-    character.is_control() || sets_direction
 }
 
 const COLUMNS_DEFAULT: usize = 79;
@@ -182,5 +177,11 @@ mod tests {
     fn control_characters_are_removed() {
         assert_eq!(clean("a\nb\r\x1b[31mc\u{9b}d\u{202e}e"), "a b [31mcde");
         assert_eq!(clean("naïve 🔒"), "naïve 🔒");
+    }
+
+    #[test]
+    fn zero_width_characters_are_removed_except_for_joiners() {
+        assert_eq!(clean("a\u{200b}b\u{2028}c\u{feff}"), "abc");
+        assert_eq!(clean("a\u{200c}b\u{200d}c"), "a\u{200c}b\u{200d}c");
     }
 }

@@ -64,7 +64,7 @@ pub(crate) fn shell_words<'n>(names: impl IntoIterator<Item = &'n LockName> + Cl
     let all_text = names.clone().into_iter().all(is_text);
     let words: Vec<String> = names
         .into_iter()
-        .map(|name| if all_text { quoted(&name.to_string()) } else { to_hex(name.as_bytes()) })
+        .map(|name| if all_text { quoted(&name.to_string()) } else { hex::encode(name.as_bytes()) })
         .collect();
 
     let prefix = if !all_text {
@@ -87,10 +87,6 @@ pub(crate) fn quoted(text: &str) -> String {
     }
 }
 
-pub(crate) fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn bytes(argument: &OsStr, encoding: NameEncoding) -> Result<Vec<u8>, Failure> {
     let Some(text) = argument.to_str() else {
         return Err(Failure::usage(
@@ -109,23 +105,12 @@ fn bytes(argument: &OsStr, encoding: NameEncoding) -> Result<Vec<u8>, Failure> {
 }
 
 fn from_hex(text: &str) -> Result<Vec<u8>, Failure> {
-    let digits: Option<Vec<u8>> = text.chars().map(hex_digit).collect();
-
-    match digits {
-        Some(digits) if digits.len().is_multiple_of(2) => {
-            let byte_of = |high: u8, low: u8| (high << 4) | low;
-            Ok(digits.chunks_exact(2).map(|pair| byte_of(pair[0], pair[1])).collect())
-        }
-        _ => Err(Failure::usage(format!(
+    hex::decode(text).map_err(|_| {
+        Failure::usage(format!(
             "invalid name `{}`: --name-hex requires two hexadecimal digits per byte",
             text.escape_debug()
-        ))),
-    }
-}
-
-fn hex_digit(character: char) -> Option<u8> {
-    let digit = character.to_digit(16)?;
-    u8::try_from(digit).ok()
+        ))
+    })
 }
 
 #[cfg(test)]
@@ -136,7 +121,7 @@ mod tests {
     fn hex_accepts_any_bytes() {
         let name = parse(OsStr::new("00ff0A"), NameEncoding::Hex).expect("a name");
         assert_eq!(name.as_bytes(), [0, 0xff, 0x0a]);
-        assert_eq!(to_hex(name.as_bytes()), "00ff0a");
+
         for text in ["0", "0g", "", " 00", "0x00", "é9"] {
             assert!(parse(OsStr::new(text), NameEncoding::Hex).is_err(), "{text:?}");
         }

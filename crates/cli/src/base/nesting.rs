@@ -12,7 +12,6 @@ use fencelock::{
     admin::{HolderView, Kind},
 };
 
-use crate::base::names::to_hex;
 use crate::child::parent_of;
 
 /// Returns whether this process runs under a `run`.
@@ -30,7 +29,7 @@ pub(crate) fn would_deadlock(error: &Error) -> bool {
 
     let exported = env::var(VARIABLE).unwrap_or_default();
     let is_exported = names.iter().any(|name| {
-        let hex = to_hex(name.as_bytes());
+        let hex = hex::encode(name.as_bytes());
         exported.lines().any(|line| line.as_bytes() == name.as_bytes() || line == hex)
     });
     is_exported && is_holder(holder) && !others_may_release(holder)

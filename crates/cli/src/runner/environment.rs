@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fencelock::sync::Names;
 
-use crate::base::names::{NameEncoding, to_hex};
+use crate::base::names::NameEncoding;
 use crate::settings::LEASE_VARIABLES;
 
 /// The values to export.
@@ -46,7 +46,7 @@ pub(super) fn set(command: &mut Command, variables: &LeaseVariables<'_>) {
 fn names(variables: &LeaseVariables<'_>) -> String {
     let names = variables.names.iter().map(|name| match (variables.encoding, name.as_str()) {
         (NameEncoding::Text, Some(text)) => text.to_owned(),
-        _ => to_hex(name.as_bytes()),
+        _ => hex::encode(name.as_bytes()),
     });
     names.collect::<Vec<_>>().join("\n")
 }

@@ -6,11 +6,11 @@ use std::time::SystemTime;
 use fencelock::{
     LockName,
     admin::{DetailsView, HolderView, Kind, WaiterView},
+    store::core::invisible::is_invisible,
 };
 use serde::Serialize;
 
 use super::holders::{self, Entry};
-use crate::base::names::to_hex;
 use crate::settings::LockMode;
 
 /// One lock, as one line.
@@ -147,7 +147,7 @@ impl Record {
     /// Creates a record with only the name and dialect.
     pub(crate) fn new(name: &LockName, dialect: &str) -> Self {
         let text = name.as_str().map(str::to_owned);
-        let name_hex = if text.is_none() { Some(to_hex(name.as_bytes())) } else { None };
+        let name_hex = if text.is_none() { Some(hex::encode(name.as_bytes())) } else { None };
 
         Self {
             name: text,
@@ -248,15 +248,12 @@ impl Record {
 pub(crate) fn escape_invisible(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for character in json.chars() {
-        match character {
-            '\u{7f}'..='\u{9f}'
-            | '\u{200b}'..='\u{200f}'
-            | '\u{2028}'..='\u{202e}'
-            | '\u{2060}'..='\u{206f}'
-            | '\u{feff}' => {
-                out.push_str(&format!("\\u{:04x}", u32::from(character)));
-            }
-            other => out.push(other),
+        // JSON escapes these inside strings, so any that remain are its layout.
+        let is_layout = character < ' ';
+        if is_invisible(character) && !is_layout {
+            out.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            out.push(character);
         }
     }
     out
@@ -309,5 +306,12 @@ mod tests {
         let name = LockName::new([0xff, 0]).expect("a name");
         let line = Record::new(&name, "plain").to_line();
         assert!(line.starts_with("{\"name_hex\":\"ff00\",\"token_hash\":null,"), "{line}");
+    }
+
+    #[test]
+    fn invisible_characters_are_escaped_but_the_layout_is_not() {
+        let escaped = escape_invisible("[\n\"é\u{7f}\u{9b}\u{200d}\u{202e}\u{feff}\"\n]");
+
+        assert_eq!(escaped, "[\n\"é\\u007f\\u009b\\u200d\\u202e\\ufeff\"\n]");
     }
 }

@@ -9,7 +9,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use fencelock_core::{FencingToken, ForeignKind, Holder, Kind, LockName, Owner, Sharing};
+use fencelock_core::{
+    FencingToken, ForeignKind, Holder, Kind, LockName, Owner, Sharing, invisible::is_invisible,
+};
 use fencelock_store::rt;
 use sha2::{Digest as _, Sha256};
 
@@ -161,7 +163,7 @@ fn since(token: FencingToken) -> Option<SystemTime> {
 /// Returns the first 8 bytes of the proof's SHA-256 in hexadecimal, which identify a grant without
 /// revealing its secret.
 pub(crate) fn hash(proof: &[u8]) -> String {
-    Sha256::digest(proof).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(proof)[..8])
 }
 
 impl fmt::Display for HolderView {
@@ -259,13 +261,7 @@ impl Inspection {
 /// Control, bidirectional and zero-width characters are replaced with `\u{fffd}`.
 #[must_use]
 pub fn display_safe(text: &str) -> String {
-    text.chars().map(|c| if is_safe(c) { c } else { '\u{fffd}' }).collect()
-}
-
-fn is_safe(character: char) -> bool {
-    let hidden = matches!(character,
-        '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}');
-    !character.is_control() && !hidden
+    text.replace(is_invisible, "\u{fffd}")
 }
 
 /// A waiter's position in the store's wait queue.
@@ -286,6 +282,11 @@ mod tests {
     fn control_characters_are_replaced() {
         let text = display_safe("a\u{1b}[2Jb\u{202e}c\r\nü\u{200b}");
         assert_eq!(text, "a\u{fffd}[2Jb\u{fffd}c\u{fffd}\u{fffd}ü\u{fffd}");
+    }
+
+    #[test]
+    fn hash_is_the_start_of_the_sha_256() {
+        assert_eq!(hash(b"abc"), "ba7816bf8f01cfea");
     }
 
     #[test]

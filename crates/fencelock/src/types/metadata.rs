@@ -7,6 +7,7 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use fencelock_core::{ChosenToken, Metadata, Mode, Token};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 use sha2::{Digest as _, Sha256};
 
 use super::Error;
@@ -15,6 +16,8 @@ use super::Error;
 const CHOSEN: &str = "!chosen";
 /// The key for raw metadata.
 const RAW: &str = "!raw";
+/// The bytes that are escaped in keys and values, besides those outside ASCII.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'=');
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fields {
@@ -98,7 +101,7 @@ pub(crate) fn carries(metadata: &Metadata, chosen: &ChosenToken) -> bool {
 
 /// Returns the raw metadata of a native record.
 pub(crate) fn raw(metadata: &Metadata) -> Vec<u8> {
-    find(metadata, RAW).map(decode_bytes).unwrap_or_default()
+    find(metadata, RAW).map(|value| percent_decode(value).collect()).unwrap_or_default()
 }
 
 fn find<'m>(metadata: &'m Metadata, key: &str) -> Option<&'m [u8]> {
@@ -110,34 +113,16 @@ fn find<'m>(metadata: &'m Metadata, key: &str) -> Option<&'m [u8]> {
 }
 
 fn digest(chosen: &ChosenToken) -> String {
-    Sha256::digest(chosen.as_bytes()).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(chosen.as_bytes())[..16])
 }
 
 fn line(text: &mut String, key: &str, value: impl AsRef<[u8]>) {
     if !text.is_empty() {
         text.push('\n');
     }
-    encode(text, key.as_bytes());
+    text.extend(percent_encode(key.as_bytes(), ESCAPED));
     text.push('=');
-    encode(text, value.as_ref());
-}
-
-fn encode(text: &mut String, part: &[u8]) {
-    const HEX_DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-
-    for &byte in part {
-        let is_printable = matches!(byte, b' '..=b'~');
-        let is_syntax = matches!(byte, b'%' | b'=');
-        if is_printable && !is_syntax {
-            text.push(char::from(byte));
-        } else {
-            let high = HEX_DIGITS[usize::from(byte / 16)];
-            let low = HEX_DIGITS[usize::from(byte % 16)];
-            text.push('%');
-            text.push(char::from(high));
-            text.push(char::from(low));
-        }
-    }
+    text.extend(percent_encode(value.as_ref(), ESCAPED));
 }
 
 pub(crate) fn read(metadata: &Metadata) -> Fields {
@@ -163,29 +148,7 @@ pub(crate) fn read(metadata: &Metadata) -> Fields {
 }
 
 fn decode(part: &[u8]) -> String {
-    String::from_utf8_lossy(&decode_bytes(part)).into_owned()
-}
-
-fn decode_bytes(part: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(part.len());
-    let mut rest = part;
-    while let Some((&first, after)) = rest.split_first() {
-        if let [b'%', high, low, after_escape @ ..] = rest
-            && let Some(high) = digit(*high)
-            && let Some(low) = digit(*low)
-        {
-            bytes.push(high * 16 + low);
-            rest = after_escape;
-        } else {
-            bytes.push(first);
-            rest = after;
-        }
-    }
-    bytes
-}
-
-fn digit(character: u8) -> Option<u8> {
-    char::from(character).to_digit(16).and_then(|digit| u8::try_from(digit).ok())
+    percent_decode(part).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]
@@ -213,6 +176,26 @@ mod tests {
         fn any_bytes_can_be_read(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let _fields = read(&Metadata::new(bytes).expect("the metadata is within the limit"));
         }
+    }
+
+    #[test]
+    fn stored_form_escapes_only_syntax_and_unprintable_bytes() {
+        let mut text = String::new();
+        line(&mut text, "a=b", b"\0\n\x1f !+/~\x7f\x80\xff%");
+
+        assert_eq!(text, "a%3Db=%00%0A%1F !+/~%7F%80%FF%25");
+    }
+
+    #[test]
+    fn chosen_token_is_stored_as_half_of_its_sha_256() {
+        let chosen = ChosenToken::new("a chosen token of some length").expect("a chosen token");
+
+        assert_eq!(digest(&chosen), "f268019fd2e8ddcf934d5e94f98d1ce3");
+    }
+
+    #[test]
+    fn malformed_escapes_are_read_as_text() {
+        assert_eq!(decode(b"%zz%%41%c3%A9+%ff%4"), "%zz%Aé+\u{fffd}%4");
     }
 
     #[test]

@@ -73,7 +73,8 @@ impl Ticket {
     /// Encodes the ticket, including its secret, as one line of ASCII. Parse it with [`FromStr`].
     #[must_use]
     pub fn to_text(&self) -> String {
-        let names: Vec<String> = self.names.iter().map(|name| hex(name.as_bytes())).collect();
+        let names: Vec<String> =
+            self.names.iter().map(|name| hex::encode(name.as_bytes())).collect();
         let fencing_token = self.fencing_token.map_or(0, FencingToken::as_u64);
         let ttl = self.ttl.as_millis();
         let version = self.version();
@@ -82,7 +83,7 @@ impl Ticket {
 
         let text = format!("{PREFIX}{version}:{names}:{token}:{ttl}:{fencing_token}");
         match &self.value {
-            Some(value) => format!("{text}:{}", hex(value.reveal())),
+            Some(value) => format!("{text}:{}", hex::encode(value.reveal())),
             None => text,
         }
     }
@@ -91,35 +92,17 @@ impl Ticket {
 /// Precedes the version in the text form.
 const PREFIX: &str = "fencelock-ticket-";
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn parse_name(hex: &str) -> Option<LockName> {
-    let bytes = unhex(hex)?;
+fn parse_name(digits: &str) -> Option<LockName> {
+    let bytes = hex::decode(digits).ok()?;
     LockName::new(bytes).ok()
 }
 
-fn parse_value(hex: &str) -> Option<Arc<Proof>> {
-    let bytes = unhex(hex)?;
+fn parse_value(digits: &str) -> Option<Arc<Proof>> {
+    let bytes = hex::decode(digits).ok()?;
     if bytes.is_empty() {
         return None;
     }
     Some(Arc::new(Proof::new(bytes)))
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    if !text.is_ascii() || !text.len().is_multiple_of(2) {
-        return None;
-    }
-
-    let mut bytes = Vec::new();
-    for at in (0..text.len()).step_by(2) {
-        let digits = &text[at..at + 2];
-        let byte = u8::from_str_radix(digits, 16).ok()?;
-        bytes.push(byte);
-    }
-    Some(bytes)
 }
 
 impl FromStr for Ticket {
@@ -207,6 +190,19 @@ mod tests {
         #[test]
         fn parsing_never_panics(text in any::<String>()) {
             let _read = text.parse::<Ticket>();
+        }
+    }
+
+    #[test]
+    fn names_are_pairs_of_hexadecimal_digits_in_either_case() {
+        let token = "0".repeat(Token::HEX_CHARACTERS);
+        let text = |name: &str| format!("fencelock-ticket-1:{name}:{token}:1000:7");
+
+        let ticket = parse(&text("6A0b")).expect("a ticket");
+        assert_eq!(ticket.to_text(), text("6a0b"));
+
+        for wrong in ["", "6", "6g", "+a", "é"] {
+            assert_eq!(parse(&text(wrong)), None, "{wrong}");
         }
     }
 }

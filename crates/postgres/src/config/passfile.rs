@@ -6,6 +6,8 @@ use std::{
     path::Path,
 };
 
+use fencelock_store::byte_order_mark;
+
 use super::{Config, Host};
 use crate::sys;
 
@@ -41,8 +43,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Searches lines of the form `host:port:database:user:password`.
 pub(super) fn search(text: &[u8], wanted: [&str; 4]) -> Option<Vec<u8>> {
-    // Some editors add a byte order mark.
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    let text = byte_order_mark::strip(text);
 
     for line in text.split(|byte| matches!(byte, b'\n' | b'\r')) {
         if line.starts_with(b"#") {

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use fencelock_store::authorities;
+use fencelock_store::{authorities, byte_order_mark};
 use rustls::{
     ALL_VERSIONS, CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys,
     ProtocolVersion, RootCertStore, SignatureScheme,
@@ -136,8 +136,7 @@ fn load<T: PemObject>(pem: Option<&Pem>, what: &str) -> Result<Option<Vec<T>>, S
     };
     read.map_err(|error: io::Error| format!("cannot read {pem:?}: {error}"))?;
 
-    // Some Windows editors start a file with a byte order mark, which OpenSSL skips.
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
+    let bytes = byte_order_mark::strip(&bytes);
     match T::pem_slice_iter(bytes).collect::<Result<Vec<T>, _>>() {
         Ok(items) if !items.is_empty() => Ok(Some(items)),
         _ => Err(format!("found no {what} in PEM format in {pem:?}")),

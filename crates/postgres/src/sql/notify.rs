@@ -3,7 +3,7 @@
 //! Each listener has its own channel. A payload is a list of hexadecimal
 //! [messages](fencelock_store::transactional::message), separated by spaces.
 
-use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use fencelock_core::{ListenerId, Wakeup};
 use fencelock_store::{
@@ -124,12 +124,7 @@ pub(crate) async fn send(
 }
 
 fn encode(wakeup: &Wakeup) -> Option<String> {
-    let bytes = message::encode(wakeup)?;
-    let mut text = String::new();
-    for byte in bytes {
-        write!(text, "{byte:02x}").ok()?;
-    }
-    Some(text)
+    message::encode(wakeup).map(hex::encode)
 }
 
 /// Returns the wakeups in a payload, ignoring anything else.
@@ -138,12 +133,7 @@ pub(crate) fn decode(payload: &str) -> impl Iterator<Item = Wakeup> {
 }
 
 fn decode_one(text: &str) -> Option<Wakeup> {
-    let mut bytes = Vec::new();
-    for start in (0..text.len()).step_by(2) {
-        let digits = text.get(start..start + 2)?;
-        let byte = u8::from_str_radix(digits, 16).ok()?;
-        bytes.push(byte);
-    }
+    let bytes = hex::decode(text).ok()?;
     message::decode(&bytes)
 }
 

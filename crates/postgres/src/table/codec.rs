@@ -241,8 +241,6 @@ fields! {
 
 #[cfg(test)]
 mod tests {
-    use std::fmt::Write as _;
-
     use fencelock_core::{AcquireRequest, EnqueueRequest, LockName, LockTable, StoreNow};
 
     use super::*;
@@ -262,24 +260,17 @@ mod tests {
         (table.record(&name).expect("a record").clone(), table.wait_queue(&name).cloned().collect())
     }
 
-    fn hex(bytes: &[u8]) -> String {
-        bytes.iter().fold(String::new(), |mut text, byte| {
-            write!(text, "{byte:02x}").expect("a string accepts any text");
-            text
-        })
-    }
-
     #[test]
     fn version_1_is_stable() {
         let (record, queue) = sample();
         assert_eq!(
-            hex(&encode_record(Some(&record))),
+            hex::encode(encode_record(Some(&record))),
             "017373000100000000000001000000000000000000141dd7610000000014419aa700000000000100\
              000001aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa01000000000000010000000002000000141dd76100\
              0100000000000000070000000000046d65746101000000030000000000"
         );
         assert_eq!(
-            hex(&encode_queue(queue.iter())),
+            hex::encode(encode_queue(queue.iter())),
             "0100000001bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb00010000000000000007000000000000010000\
              00000001c9c380000000141dd760000000000023c34600000000046d657461000000000000700000\
              000200000003"

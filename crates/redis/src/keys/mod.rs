@@ -9,7 +9,8 @@
 
 pub(crate) mod slot;
 
-use fencelock_core::{ListenerId, LockName};
+use fencelock_core::{ListenerId, LockName, invisible};
+use percent_encoding::{percent_decode, percent_encode_byte};
 
 /// How names become keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,9 +32,8 @@ pub(crate) const DEFAULT_PREFIX: &str = "fencelock:";
 /// Returns whether part of a key has characters that careless quoting, an inline comment or a CRLF
 /// file leaves behind.
 pub(crate) fn has_stray_characters(text: &str) -> bool {
-    let is_invisible = |c: char| c.is_control() || matches!(c, '\u{200b}' | '\u{feff}');
     let is_padding = |c: char| c.is_whitespace() || "\"'`‘’“”".contains(c);
-    text.contains(is_invisible)
+    text.contains(invisible::is_stray)
         || text.contains(" #")
         || text.starts_with(is_padding)
         || text.ends_with(is_padding)
@@ -166,12 +166,10 @@ fn encode(prefix: &[u8], name: &[u8], key: &mut Vec<u8>) {
         return;
     }
 
+    // `percent_encode` would also escape non-ASCII bytes, and so select another key.
     for (index, &byte) in name.iter().enumerate() {
         if is_encoded(byte, index) {
-            const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-            let high = DIGITS[usize::from(byte >> 4)];
-            let low = DIGITS[usize::from(byte & 15)];
-            key.extend_from_slice(&[b'%', high, low]);
+            key.extend_from_slice(percent_encode_byte(byte).as_bytes());
         } else {
             key.push(byte);
         }
@@ -184,33 +182,11 @@ fn is_encoded(byte: u8, index: usize) -> bool {
 
 /// Reverses [`encode`], rejecting any key that it would not produce.
 fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
-    let mut name = Vec::with_capacity(encoded.len());
-    let mut rest = encoded.iter().copied();
-    while let Some(byte) = rest.next() {
-        let is_escape = byte == b'%';
-        let decoded = if is_escape {
-            let high = rest.next().and_then(digit)?;
-            let low = rest.next().and_then(digit)?;
-            high << 4 | low
-        } else {
-            byte
-        };
+    let name: Vec<u8> = percent_decode(encoded).collect();
 
-        let needs_escape = is_encoded(decoded, name.len());
-        if is_escape != needs_escape {
-            return None;
-        }
-        name.push(decoded);
-    }
-    Some(name)
-}
-
-fn digit(character: u8) -> Option<u8> {
-    match character {
-        b'0'..=b'9' => Some(character - b'0'),
-        b'A'..=b'F' => Some(character - b'A' + 10),
-        _ => None,
-    }
+    let mut canonical = Vec::new();
+    encode(b"", &name, &mut canonical);
+    (canonical == encoded).then_some(name)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use fencelock_core::invisible;
 use fencelock_store::{Outcome, StoreError, StoreErrorKind};
 
 use crate::{platform::platform, read_only};
@@ -39,8 +40,9 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
     if let Some((part, cause)) = find_stray(path) {
         if !part.exists() {
             // Such a prefix turns an absolute path into a relative one, which is never intended.
-            let is_prefix =
-                |first: char| is_quote(first) || is_invisible(first) || first.is_whitespace();
+            let is_prefix = |first: char| {
+                is_quote(first) || invisible::is_stray(first) || first.is_whitespace()
+            };
             if path.to_string_lossy().starts_with(is_prefix) {
                 return wrong(&format!("{cause}; remove it"));
             }
@@ -87,8 +89,8 @@ pub(crate) fn find_stray(path: &Path) -> Option<(&Path, String)> {
         if let Some(space) = find_at_ends(&name, char::is_whitespace) {
             return Some((part, describe_stray(space)));
         }
-        if let Some(invisible) = name.chars().find(|&character| is_invisible(character)) {
-            return Some((part, describe_stray(invisible)));
+        if let Some(stray) = name.chars().find(|&character| invisible::is_stray(character)) {
+            return Some((part, describe_stray(stray)));
         }
     }
     None
@@ -120,10 +122,6 @@ fn find_comment(name: &str) -> Option<&str> {
 
 fn is_quote(character: char) -> bool {
     matches!(character, '"' | '\'')
-}
-
-fn is_invisible(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}')
 }
 
 /// Whether a file exists at a path.
@@ -266,6 +264,16 @@ mod tests {
             let error = parse(Path::new(path)).expect_err(path);
             assert_eq!(error.kind(), StoreErrorKind::Config);
             assert!(error.to_string().contains("invalid lock file path"), "{error}");
+        }
+    }
+
+    #[test]
+    fn joiners_and_direction_marks_are_accepted() {
+        let folder = tempfile::tempdir().expect("a folder");
+
+        for file in ["a\u{200c}b", "a\u{200d}b", "a\u{200f}b", "a\u{2068}b\u{2069}"] {
+            let path = folder.path().join(file);
+            assert_eq!(parse(&path).expect(file), path);
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Dependencies point left:
 //! `core <- store <- redis | postgres | sqlite | quorum <- fencelock <- cli | python`.
-//! `core` has no dependencies, except for the optional `serde`.
+//! `core` depends only on `base64`, `hex` and the optional `serde`, all without `std`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -71,8 +71,17 @@ fn crate_dependencies_point_one_way() {
 }
 
 #[test]
-fn core_requires_no_dependency_and_is_no_std() {
-    assert_eq!(dependencies()["fencelock-core"], BTreeSet::from(["serde".to_owned()]));
+fn core_requires_only_encodings_and_is_no_std() {
+    let expected = BTreeSet::from(["base64", "hex", "serde"].map(str::to_owned));
+    assert_eq!(dependencies()["fencelock-core"], expected);
+
+    let workspace = fs::read_to_string(root().join("Cargo.toml")).expect("it exists");
+    for name in ["base64", "hex"] {
+        let entry = workspace.lines().find(|line| line.starts_with(&format!("{name} = ")));
+        let entry = entry.expect("a workspace dependency");
+        assert!(entry.ends_with(r#"default-features = false, features = ["alloc"] }"#), "{entry}");
+    }
+
     let manifest = fs::read_to_string(root().join("crates/core/Cargo.toml")).expect("it exists");
     let serde = r#"serde = { version = "1", default-features = false, optional = true }"#;
     assert!(manifest.contains(serde) && !manifest.contains("\ndefault ="));

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use fencelock::config::{Credentials, CredentialsProvider};
+use fencelock::store::byte_order_mark;
 
 use super::Node;
 use crate::base::exit::Exit;
@@ -41,7 +42,7 @@ impl Source {
                 let script = format!("unset FENCELOCK_STORE_PASSWORD_COMMAND; {script}");
                 let output = child::capture(&script, COMMAND_TIMEOUT, FILE_BYTES_MAX)
                     .map_err(|error| format!("failed: {error}"))?;
-                ("printed output that".to_owned(), utf8(output))
+                ("printed output that".to_owned(), utf8(&output))
             }
         };
         let text = text.map_err(|error| format!("{subject} can't be read: {error}"))?;
@@ -127,8 +128,7 @@ fn line_for(index: usize, lines: &[String]) -> String {
 
 /// Returns the significant lines.
 fn lines_of(text: &str, stores: usize) -> Vec<&str> {
-    // Some editors add a byte order mark.
-    let all: Vec<&str> = text.trim_start_matches('\u{feff}').lines().collect();
+    let all: Vec<&str> = text.lines().collect();
     let last_password = all.iter().rposition(|line| !is_blank(line));
     let Some(last_password) = last_password else { return Vec::new() };
     let trimmed = &all[..=last_password];
@@ -160,10 +160,11 @@ fn text_of(path: &Path) -> io::Result<String> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
     }
-    utf8(bytes)
+    utf8(&bytes)
 }
 
-fn utf8(bytes: Vec<u8>) -> io::Result<String> {
+fn utf8(bytes: &[u8]) -> io::Result<String> {
+    let bytes = byte_order_mark::strip(bytes).to_vec();
     String::from_utf8(bytes).map_err(|_| io::Error::other("it is not UTF-8 text"))
 }
 
@@ -182,7 +183,6 @@ mod tests {
             ("pw\n", 1, &["pw"][..]),
             ("pw\n\n\n", 1, &["pw"]),
             ("\n \npw\r\n", 1, &["pw"]),
-            ("\u{feff}pw", 1, &["pw"]),
             (" p w \n", 1, &[" p w "]),
             ("", 1, &[]),
             ("\n\n", 2, &[]),
@@ -196,6 +196,17 @@ mod tests {
             ("\npw\n", 2, &["", "pw"]),
         ] {
             assert_eq!(lines_of(text, stores), lines, "{text:?} for {stores}");
+        }
+    }
+
+    #[test]
+    fn byte_order_marks_are_not_part_of_the_password() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let source = Source::File(file.path().display().to_string());
+
+        for text in ["\u{feff}pw\n", "\u{feff}\u{feff}pw\n"] {
+            fs::write(&file, text).expect("the file is writable");
+            assert_eq!(source.read(1), Ok(vec!["pw".to_owned()]), "{text:?}");
         }
     }
 }

@@ -13,7 +13,7 @@
 use fencelock_core::{FencingToken, LockName, Names, Ttl};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use super::{Ticket, hex, parse_name, parse_value};
+use super::{Ticket, parse_name, parse_value};
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename = "Ticket")]
@@ -45,13 +45,13 @@ impl Serialize for Ticket {
         for name in &self.names {
             match str::from_utf8(name.as_bytes()) {
                 Ok(text) => names.push(text.to_owned()),
-                Err(_) => names_hex.push(hex(name.as_bytes())),
+                Err(_) => names_hex.push(hex::encode(name.as_bytes())),
             }
         }
 
         let map = Map {
             version: self.version(),
-            value_hex: self.value.as_ref().map(|value| hex(value.reveal())),
+            value_hex: self.value.as_ref().map(|value| hex::encode(value.reveal())),
             names,
             names_hex,
             token: self.token.reveal(),

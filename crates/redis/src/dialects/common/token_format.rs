@@ -2,6 +2,7 @@
 //!
 //! Every encoding preserves all bits, so distinct tokens never have the same value.
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use fencelock_core::{Proof, Token};
 
 /// A library's token encoding.
@@ -22,12 +23,8 @@ impl TokenFormat {
     pub(crate) fn write(self, token: &Token) -> Vec<u8> {
         match self {
             Self::Hex => token.to_hex().to_vec(),
-            Self::Base64Url => base64(token.as_bytes(), b"-_"),
-            Self::Base64 => {
-                let mut value = base64(token.as_bytes(), b"+/");
-                value.extend_from_slice(b"==");
-                value
-            }
+            Self::Base64Url => token.reveal_base64url().into_bytes(),
+            Self::Base64 => STANDARD.encode(token.as_bytes()).into_bytes(),
             Self::Uuid => {
                 let hex = token.to_hex();
                 [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join(&b'-')
@@ -49,10 +46,13 @@ impl TokenFormat {
     pub(crate) fn read(self, value: &[u8]) -> Option<Token> {
         let token = match self {
             Self::Hex => return Token::from_hex(value).ok(),
-            Self::Base64Url => unbase64(value, b"-_")?,
+            Self::Base64Url => {
+                let text = str::from_utf8(value).ok()?;
+                Token::from_base64url(text).ok()?
+            }
             Self::Base64 => {
-                let unpadded = value.strip_suffix(b"==")?;
-                unbase64(unpadded, b"+/")?
+                let bytes = STANDARD.decode(value).ok()?;
+                Token::from_bytes(bytes.try_into().ok()?)
             }
             Self::Uuid => {
                 let hex: Vec<u8> = value.iter().copied().filter(|byte| *byte != b'-').collect();
@@ -73,60 +73,6 @@ impl TokenFormat {
     }
 }
 
-/// The first 62 characters of both alphabets.
-const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-
-const SEXTET_BITS: usize = 6;
-const SEXTET_MASK: u32 = 0b11_1111;
-
-/// Encodes base64 without padding. `symbols` completes the alphabet.
-fn base64(bytes: &[u8], symbols: &[u8; 2]) -> Vec<u8> {
-    let alphabet = [&ALPHABET[..], symbols].concat();
-    let mut text = Vec::with_capacity(24);
-    for chunk in bytes.chunks(3) {
-        let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        let sextets =
-            [bits >> 18, bits >> 12, bits >> 6, bits].map(|shifted| shifted & SEXTET_MASK);
-
-        let chunk_bits = chunk.len() * 8;
-        let sextets_used = chunk_bits.div_ceil(SEXTET_BITS);
-        for &sextet in &sextets[..sextets_used] {
-            text.push(alphabet[sextet as usize]);
-        }
-    }
-    text
-}
-
-/// Decodes a token from base64, ignoring the trailing bits.
-fn unbase64(text: &[u8], symbols: &[u8; 2]) -> Option<Token> {
-    const CHARACTERS: usize = 22;
-    if text.len() != CHARACTERS {
-        return None;
-    }
-
-    let alphabet = [&ALPHABET[..], symbols].concat();
-    let mut bits = Vec::with_capacity(CHARACTERS * SEXTET_BITS);
-    for character in text {
-        let sextet = alphabet.iter().position(|known| known == character)?;
-        for shift in (0..SEXTET_BITS).rev() {
-            let bit = (sextet >> shift) & 1;
-            bits.push(bit == 1);
-        }
-    }
-
-    let mut bytes = [0; Token::BYTES];
-    for (byte, bits) in bytes.iter_mut().zip(bits.chunks(8)) {
-        for &is_set in bits {
-            *byte <<= 1;
-            if is_set {
-                *byte |= 1;
-            }
-        }
-    }
-    Some(Token::from_bytes(bytes))
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -144,6 +90,20 @@ mod tests {
         assert_eq!(shown(TokenFormat::Base64), "//79AGxlYXNlIG9mIG91cg==");
         assert_eq!(shown(TokenFormat::Base64Url), "__79AGxlYXNlIG9mIG91cg");
         assert_eq!(shown(TokenFormat::Uuid), "fffefd00-6c65-6173-6520-6f66206f7572");
+    }
+
+    #[test]
+    fn other_spellings_of_a_token_are_not_read() {
+        for (format, value) in [
+            (TokenFormat::Base64, "//79AGxlYXNlIG9mIG91cg"),
+            (TokenFormat::Base64, "//79AGxlYXNlIG9mIG91ch=="),
+            (TokenFormat::Base64, "__79AGxlYXNlIG9mIG91cg=="),
+            (TokenFormat::Base64Url, "__79AGxlYXNlIG9mIG91cg=="),
+            (TokenFormat::Base64Url, "__79AGxlYXNlIG9mIG91ch"),
+            (TokenFormat::Hex, "FFFEFD006C65617365206F66206F7572"),
+        ] {
+            assert_eq!(format.read(value.as_bytes()), None, "{value}");
+        }
     }
 
     proptest! {

@@ -187,15 +187,11 @@ fn millis(span: Duration) -> u64 {
 
 /// Encodes a listener, with all zeros for `None`.
 fn listener_digits(listener: Option<ListenerId>) -> [u8; ListenerId::DIGITS] {
-    let mut text = [b'0'; ListenerId::DIGITS];
-    let mut bits = listener.map_or(0, ListenerId::as_u64);
-    for digit in text.iter_mut().rev() {
-        let [low_byte, ..] = bits.to_le_bytes();
-        let nibble = low_byte & 0x0f;
-        *digit = b"0123456789abcdef"[usize::from(nibble)];
-        bits >>= 4;
-    }
-    text
+    let bytes = listener.map_or(0, ListenerId::as_u64).to_be_bytes();
+
+    let mut digits = [0; ListenerId::DIGITS];
+    hex::encode_to_slice(bytes, &mut digits).expect("there are two digits for each byte");
+    digits
 }
 
 /// Returns the flags of a new or renewed lease.

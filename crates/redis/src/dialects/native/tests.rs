@@ -203,3 +203,11 @@ fn shared_holders_are_decoded_and_truncation_is_rejected() {
     assert!(decode_inspection(&whole.replacen("5s", "5x", 1)).is_err(), "an unknown kind");
     assert!(decode_inspection(&whole.replacen("5s", "9s", 1)).is_err(), "unknown marks");
 }
+
+#[test]
+fn listener_is_sent_as_16_lower_case_digits() {
+    let listener = ListenerId::from_u64(0x0123_4567_89ab_cdef);
+
+    assert_eq!(&listener_digits(Some(listener)), b"0123456789abcdef");
+    assert_eq!(&listener_digits(None), b"0000000000000000");
+}
