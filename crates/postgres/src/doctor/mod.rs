@@ -1,5 +1,6 @@
 //! Checks whether a server's set-up keeps the locks that it grants.
 
+mod access;
 mod replication;
 mod server;
 mod table;

@@ -3,7 +3,7 @@
 use fencelock_store::doctor::Check;
 use tokio_postgres::Row;
 
-use super::{query, query_one};
+use super::{access, query, query_one};
 use crate::{
     sql::{
         catalog::{INIT_FIX, PUBLISHED_FIX},
@@ -20,21 +20,6 @@ const OWN: &str = "SELECT current_user::text AS role, c.relpersistence = 'p' AS 
       AND has_table_privilege(c.oid, 'DELETE') AS may_use \
      FROM (SELECT) one LEFT JOIN pg_namespace n ON n.nspname = $1::name \
      LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = $2::name";
-/// The other roles with a privilege on the table or a column, and whether each looks like a
-/// Fencelock client or can only read.
-const GRANTEES: &str = "SELECT coalesce(quote_ident(r.rolname), 'PUBLIC') AS role, \
-     coalesce(r.rolcanlogin, false) AND bool_or(acl.is_on_table AND acl.privilege_type = 'UPDATE') \
-      AS is_client, \
-     bool_and(acl.privilege_type = 'SELECT') AS is_reader \
-     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-     CROSS JOIN LATERAL (SELECT grantee, privilege_type, true AS is_on_table FROM aclexplode(c.relacl) \
-      UNION SELECT grantee, privilege_type, false FROM pg_attribute CROSS JOIN aclexplode(attacl) \
-      WHERE attrelid = c.oid AND NOT attisdropped) acl \
-     LEFT JOIN pg_roles r ON r.oid = acl.grantee \
-     WHERE n.nspname = $1::name AND c.relname = $2::name AND acl.grantee <> c.relowner \
-     AND (r.oid IS NULL OR r.rolname <> current_user \
-      AND (current_setting('is_superuser')::bool OR NOT pg_has_role(r.oid, 'USAGE'))) \
-     GROUP BY r.rolname, r.rolcanlogin ORDER BY 1";
 const SUBSCRIPTIONS: &str = "SELECT FROM pg_subscription_rel JOIN pg_class c ON c.oid = srrelid \
      JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1::name AND c.relname = $2::name";
 const OTHER_SCHEMAS: &str = "SELECT n.nspname::text AS schema, \
@@ -48,7 +33,7 @@ pub(super) async fn checks(session: &Session) -> Result<Vec<Check>, Failure> {
         checks.push(table(session, &facts)?);
     }
     if session.has_table {
-        checks.push(access(session).await?);
+        checks.push(access::check(session).await?);
     }
     checks.push(other_schemas(session).await?);
     checks.push(publications(session).await?);
@@ -86,53 +71,6 @@ fn table(session: &Session, facts: &Row) -> Result<Check, Failure> {
         ),
         Some(true) => Check::ok(NAME, format!("{table} has layout {LAYOUT}")),
     })
-}
-
-async fn access(session: &Session) -> Result<Check, Failure> {
-    const NAME: &str = "access";
-
-    let mut clients = Vec::new();
-    let mut readers = Vec::new();
-    let mut others = Vec::new();
-    for row in query(session, GRANTEES).await? {
-        let role: String = row.try_get("role")?;
-        if row.try_get("is_client")? {
-            clients.push(role);
-        } else if row.try_get("is_reader")? {
-            readers.push(role);
-        } else {
-            others.push(role);
-        }
-    }
-
-    // Backups need to read the table, so readers are only named.
-    let mut findings = Vec::new();
-    for (roles, ability) in [
-        (&others, "can change locks"),
-        (&clients, "can also use and break these locks"),
-        (&readers, "can read the holders' tokens, but cannot change a lock"),
-    ] {
-        if !roles.is_empty() {
-            findings.push(format!("{} {ability}", roles.join(", ")));
-        }
-    }
-
-    if findings.is_empty() {
-        return Ok(Check::ok(NAME, "the table has no grant to another role"));
-    }
-
-    let detail = findings.join("; ");
-    if others.is_empty() {
-        return Ok(Check::ok(NAME, detail));
-    }
-
-    let fix = format!(
-        "unless a Fencelock client or a backup gets its privileges that way, run: \
-         REVOKE ALL ON {} FROM {}",
-        session.settings.sql.table,
-        others.join(", ")
-    );
-    Ok(Check::warn(NAME, detail, fix))
 }
 
 async fn other_schemas(session: &Session) -> Result<Check, Failure> {

@@ -1,5 +1,7 @@
 //! Tests the diagnosis of each unsafe or slow set-up.
 
+mod access;
+
 use fencelock_store::{
     Store,
     doctor::{Check, DiagnoseRequest, Status},
@@ -116,43 +118,6 @@ async fn the_fixes_for_durability_name_their_cost_and_work_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_role_that_can_only_read_is_named_without_a_warning_needs_postgres() {
-    let server = sound_server().await;
-    server.sql("CREATE ROLE backup LOGIN; GRANT SELECT ON fencelock_locks TO backup");
-
-    let access = check(&server.url(), "access").await;
-    assert_eq!(access.status, Status::Ok);
-    assert!(access.detail.starts_with("backup can read"), "{access:?}");
-
-    for privilege in ["INSERT", "DELETE", "TRUNCATE", "TRIGGER", "UPDATE (name)"] {
-        server.sql(&format!("GRANT {privilege} ON fencelock_locks TO backup"));
-        assert_eq!(check(&server.url(), "access").await.status, Status::Warn, "{privilege}");
-        server.sql(&format!("REVOKE {privilege} ON fencelock_locks FROM backup"));
-    }
-
-    server.sql("GRANT UPDATE (name) ON fencelock_locks TO PUBLIC");
-    let fix = check(&server.url(), "access").await.fix.unwrap();
-    let (_, statement) = fix.split_once("run: ").unwrap();
-    assert!(statement.ends_with("FROM PUBLIC"), "{fix}");
-
-    server.sql(statement);
-    assert_eq!(check(&server.url(), "access").await.status, Status::Ok);
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_privilege_on_a_dropped_column_is_ignored_needs_postgres() {
-    let server = sound_server().await;
-
-    server.sql("ALTER TABLE fencelock_locks ADD note text");
-    server.sql("GRANT UPDATE (note) ON fencelock_locks TO PUBLIC");
-    server.sql("ALTER TABLE fencelock_locks DROP note");
-
-    assert_eq!(check(&server.url(), "access").await.status, Status::Ok);
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
 async fn the_owner_of_the_database_is_to_create_the_table_needs_postgres() {
     let server = Postgres::start();
     server.sql("CREATE ROLE shop LOGIN; CREATE ROLE app LOGIN");
@@ -189,8 +154,8 @@ async fn other_roles_rights_are_reported_but_not_their_transactions_needs_extend
     // A client may inherit its privileges from such a role.
     let fix = check(&url, "access").await.fix.unwrap();
     let (condition, statement) = fix.split_once("run: ").unwrap();
-    assert!(condition.starts_with("unless a Fencelock client or a backup"), "{fix}");
-    assert!(statement.ends_with("FROM anon"), "{fix}");
+    assert!(condition.starts_with("unless a Fencelock client"), "{fix}");
+    assert!(statement.ends_with("FROM anon CASCADE"), "{fix}");
     server.sql(statement);
     assert_eq!(problems(&url).await, []);
 
