@@ -2,6 +2,7 @@
 
 mod advice;
 mod announced;
+mod aof;
 mod costs;
 mod other_servers;
 mod read_only;

@@ -16,6 +16,13 @@ pub(super) const ENABLE: &str = "enable the command on the server (see rename-co
 /// The fix for rejected credentials.
 pub(super) const CREDENTIALS: &str = "correct the user name and password";
 
+/// A shell command that succeeds if its input, a reply to `INFO`, shows that the AOF is on.
+const IS_AOF_ON: &str = "grep -q aof_enabled:1";
+
+/// A shell command that fails, and says that the fix did.
+const REPORT_FAILURE: &str =
+    "{ echo 'the fix did not finish; check the server, and run it again' >&2; false; }";
+
 /// Where a server keeps settings or users across restarts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Storage {
@@ -94,13 +101,20 @@ impl Advice {
         }
 
         let change = self.command(&format!("CONFIG SET {settings}"));
-        let state = self.command("INFO persistence");
-        // redis-cli succeeds even if the server refuses a command, which must not end the wait.
-        let is_on = format!("{state} | grep -q aof_enabled:1");
+        let info = self.command("INFO persistence");
         // This prints the state, because a rewrite that keeps failing never ends.
-        let is_writing = format!("{state} | grep -E 'aof_rewrite_(scheduled|in_progress):1'");
+        let is_writing = r#"echo "$aof" | grep -E 'aof_rewrite_(scheduled|in_progress):1'"#;
+        let wait = format!("while aof=$({info}); {is_writing}; do sleep 1; done");
+        // A refusal, a lost connection or a restart also ends the wait, so the reply that ended it
+        // must show that the AOF is on.
+        let write = format!(r#"{change} && {wait} && echo "$aof" | {IS_AOF_ON}"#);
 
-        self.saved_setting(&format!("{change} && {is_on} && while {is_writing}; do sleep 1; done"))
+        if self.settings == Storage::CommandLine {
+            return self.saved_setting(&format!("{write} || {REPORT_FAILURE}"));
+        }
+
+        // A server that restarted after the wait has saved the setting as off.
+        format!("{} && {info} | {IS_AOF_ON} || {REPORT_FAILURE}", self.saved_setting(&write))
     }
 
     fn saved_setting(&self, change: &str) -> String {
