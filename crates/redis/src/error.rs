@@ -75,6 +75,13 @@ impl Failure {
     }
 }
 
+/// Whether a URL has worked before. A failure advises changing only one that has not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Contact {
+    First,
+    Repeated,
+}
+
 impl From<Failure> for StoreError {
     fn from(failure: Failure) -> Self {
         let mut error = Self::new(failure.kind, failure.outcome, failure.message);

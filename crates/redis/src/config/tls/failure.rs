@@ -12,7 +12,7 @@ use rustls::{AlertDescription, CertificateError, Error as TlsError, InvalidMessa
 use super::{pinned::is_untrusted, unusable};
 use crate::{
     config::url::{Endpoint, RedisUrl},
-    error::Failure,
+    error::{Contact, Failure},
 };
 
 /// Explains a failed connection attempt. Returns `None` if TLS is not the cause.
@@ -20,9 +20,10 @@ pub(crate) fn explain(
     url: &RedisUrl,
     endpoint: &Endpoint,
     error: &RedisError,
+    contact: Contact,
     at: &str,
 ) -> Option<Failure> {
-    let Some(tls) = &url.tls else { return missing_tls(error, at) };
+    let Some(tls) = &url.tls else { return missing_tls(error, contact, at) };
     let host = match endpoint {
         Endpoint::Tcp(host, _) => host.as_str(),
         Endpoint::Unix(_) | Endpoint::Sentinels(_) | Endpoint::Cluster(_) => return None,
@@ -119,33 +120,26 @@ fn certificate_problem(reason: &CertificateError, host: &str, has_ca_file: bool)
     }
 }
 
-/// Ends the message for a connection that is closed without a reply.
-const URL_ADVICE: &str = "; if this port requires TLS, use rediss://; if it is a proxy without \
-    HELLO support, such as twemproxy, connect directly to the server";
-
 /// A server that expects TLS closes a plaintext connection, usually without a reply. So does a proxy
 /// that has no server.
-fn missing_tls(error: &RedisError, at: &str) -> Option<Failure> {
+fn missing_tls(error: &RedisError, contact: Contact, at: &str) -> Option<Failure> {
     if !was_cut_off(error) {
         return None;
+    }
+
+    let mut message = format!(
+        "{at} closed the connection without replying; if it is a proxy, its server may be down"
+    );
+    if contact == Contact::First {
+        message += "; if this port requires TLS, use rediss://; if it is a proxy without HELLO \
+            support, such as twemproxy, connect directly to the server";
     }
 
     Some(Failure {
         kind: StoreErrorKind::Unavailable,
         cause: error.to_string(),
-        ..unusable(format!(
-            "{at} closed the connection without replying; if it is a proxy, its server may be \
-             down{URL_ADVICE}"
-        ))
+        ..unusable(message)
     })
-}
-
-/// Removes the advice to change a URL, for one that has already worked.
-pub(crate) fn without_url_advice(failure: Failure) -> Failure {
-    match failure.message.strip_suffix(URL_ADVICE) {
-        Some(message) => Failure { message: message.to_owned(), ..failure },
-        None => failure,
-    }
 }
 
 /// Builds the error for a connect timeout. A server without TLS treats the handshake as an

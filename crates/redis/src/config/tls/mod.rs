@@ -26,7 +26,7 @@ use rustls::{
 
 pub(crate) use self::{
     aliases::Aliases,
-    failure::{explain, overdue, without_url_advice},
+    failure::{explain, overdue},
     pem::Pem,
 };
 use super::url::{boolean, config};

@@ -16,14 +16,14 @@ use fencelock_store::{
 
 use crate::{
     announced::Announced,
-    config::{tls, url::Endpoint},
+    config::url::Endpoint,
     connection::{
         failover::{Demoted, Router},
         restart_guard::RestartGuard,
         session::{Role, Server, Session},
         transport::dns,
     },
-    error::{self, Failure},
+    error::{self, Contact, Failure},
 };
 
 /// The state shared by all connection managers of a pool.
@@ -96,7 +96,9 @@ impl Target {
         demoted: &Demoted,
     ) -> Result<Arc<Session>, Failure> {
         let server = &self.server;
-        let (session, is_replica) = Session::connect(server, endpoint, limit).await?;
+        let has_connected = self.has_connected.load(Ordering::Relaxed);
+        let contact = if has_connected { Contact::Repeated } else { Contact::First };
+        let (session, is_replica) = Session::connect(server, endpoint, limit, contact).await?;
         self.has_connected.store(true, Ordering::Relaxed);
 
         // A cluster's replica supplies slot maps and redirections.
@@ -129,11 +131,7 @@ impl Target {
     }
 
     /// Adds where the address came from, or what the Sentinels report, to a failure to connect.
-    pub(super) fn explain(&self, mut failure: Failure) -> Failure {
-        if self.has_connected.load(Ordering::Relaxed) {
-            failure = tls::without_url_advice(failure);
-        }
-
+    pub(super) fn explain(&self, failure: Failure) -> Failure {
         match self.announced {
             Some(announced) if failure.is_unreached => {
                 Failure { message: announced.explain(&failure.message), ..failure }

@@ -38,7 +38,7 @@ use super::transport::{
 };
 use crate::{
     config::url::{Endpoint, Network},
-    error::Failure,
+    error::{Contact, Failure},
     protocol::{command::Command, script::LoadedScripts},
 };
 
@@ -91,11 +91,12 @@ impl Session {
         server: &Server,
         endpoint: &Endpoint,
         limit: Duration,
+        contact: Contact,
     ) -> Result<(Arc<Self>, bool), Failure> {
         let Needs { scripts, check_slots, .. } = &server.needs;
         let queries = handshake::Queries { scripts, slots: check_slots.is_some() };
         let handshake::Opened { stream, greeting, resolved, refresh_at, took } =
-            handshake::connect(&server.url, endpoint, queries, limit, &server.at).await?;
+            handshake::connect(&server.url, endpoint, queries, limit, contact, &server.at).await?;
 
         // No request may reach a server before it has passed this check.
         if let (Some(check), Some(slots)) = (check_slots, &greeting.slots) {

@@ -22,7 +22,7 @@ use crate::{
         tls,
         url::{Endpoint, RedisUrl},
     },
-    error::{self, Credentials, Failure},
+    error::{self, Contact, Credentials, Failure},
     notice,
 };
 
@@ -51,6 +51,7 @@ pub(crate) async fn connect(
     endpoint: &Endpoint,
     queries: Queries<'_>,
     within: Duration,
+    contact: Contact,
     at: &str,
 ) -> Result<Opened, Failure> {
     let resolved =
@@ -70,7 +71,7 @@ pub(crate) async fn connect(
     loop {
         let url = with_credentials(url, provided.as_ref());
         let start = rt::boottime_now();
-        let failure = match dial(&url, endpoint, &resolved, queries, within, at).await {
+        let failure = match dial(&url, endpoint, &resolved, queries, within, contact, at).await {
             Ok((stream, greeting)) => {
                 if let Some(provider) = &url.provider {
                     provider.mark_accepted();
@@ -128,6 +129,7 @@ async fn dial(
     resolved: &Resolved,
     queries: Queries<'_>,
     within: Duration,
+    contact: Contact,
     at: &str,
 ) -> Result<(Stream, Greeting), Failure> {
     let security = security(url, endpoint, at)?;
@@ -151,7 +153,7 @@ async fn dial(
     }
 
     result.map_err(|error| {
-        if let Some(failure) = tls::explain(url, endpoint, &error, at) {
+        if let Some(failure) = tls::explain(url, endpoint, &error, contact, at) {
             return failure;
         }
         let given = if url.has_password() { Credentials::Given } else { Credentials::None };

@@ -9,7 +9,7 @@ use redis::Value;
 use super::{handshake, pipeline::Pipeline};
 use crate::{
     config::url::RedisUrl,
-    error::{self, Failure},
+    error::{self, Contact, Failure},
     protocol::command::Command,
 };
 
@@ -31,7 +31,8 @@ impl Probe {
         let limit = url.network.dial_timeout.unwrap_or(step);
 
         let queries = handshake::Queries::default();
-        let opening = Box::pin(handshake::connect(url, &url.endpoint, queries, limit, &at));
+        let opening =
+            Box::pin(handshake::connect(url, &url.endpoint, queries, limit, Contact::First, &at));
         let time_left = by.saturating_since(rt::boottime_now());
         let Some(opened) = rt::timeout(time_left, opening).await else {
             return Err(error::unreachable(&at, "timed out").of_connecting());

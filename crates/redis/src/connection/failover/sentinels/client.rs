@@ -20,7 +20,7 @@ use crate::{
         pipeline::{PendingReply, Pipeline},
         subscribers::{Subscriber, Subscribers},
     },
-    error::{self, Failure},
+    error::{self, Contact, Failure},
     protocol::{command::Command, reply},
 };
 
@@ -65,7 +65,8 @@ impl<'a> SentinelClient<'a> {
     ) -> Result<Self, Failure> {
         let limit = url.network.sentinel_timeout;
         let queries = handshake::Queries::default();
-        let stream = handshake::connect(url, &url.endpoint, queries, limit, at).await?.stream;
+        let opening = handshake::connect(url, &url.endpoint, queries, limit, Contact::First, at);
+        let stream = opening.await?.stream;
 
         let subscribers = Arc::<Subscribers>::default();
         for channel in CHANNELS {
