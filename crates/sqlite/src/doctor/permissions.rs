@@ -11,7 +11,10 @@ use fencelock_store::doctor::Check;
 use rustix::{fs::Access, io::Errno};
 
 use super::quoted;
-use crate::{file::path, read_only};
+use crate::{
+    file::{ownership, path},
+    read_only,
+};
 
 const NAME: &str = "permissions";
 const WORLD_WRITABLE: u32 = 0o002;
@@ -64,8 +67,9 @@ pub(super) fn check(file: &Path, is_new: bool) -> Check {
         return Check::ok(
             NAME,
             format!(
-                "this check created the file, and only root can use it; for another user, change \
-                 the owner of its folder and of {}*",
+                "this check created the file, and only root can use it; if the folder holds only \
+                 the locks, give them to another user by changing the owner of the folder and of \
+                 {}*; otherwise keep the locks in a folder of their own",
                 quoted(file)
             ),
         );
@@ -115,11 +119,11 @@ fn remedy(file: &Path, files: &[PathBuf; 4]) -> (&'static str, String) {
 fn has_other_users(user: u32, folder: &Metadata, files: &[PathBuf]) -> bool {
     let is_anothers = |metadata: &Metadata| metadata.uid() != 0 && metadata.uid() != user;
     // The files of a group's folder may be hidden from this user.
-    let is_delegated = folder.uid() == 0 && folder.gid() != 0 && folder.mode() & GROUP_WRITE != 0;
+    let is_groups = ownership::is_delegated(folder);
     let has_anothers_file =
         files.iter().any(|file| file.metadata().is_ok_and(|metadata| is_anothers(&metadata)));
 
-    is_anothers(folder) || is_delegated || has_anothers_file
+    is_anothers(folder) || is_groups || has_anothers_file
 }
 
 /// Returns the commands by which root shares a folder and the store's files with `GROUP`.

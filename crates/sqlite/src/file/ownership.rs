@@ -54,14 +54,17 @@ pub(crate) fn create_file(path: &Path, folder: &Metadata) -> io::Result<()> {
     }
 
     let created = file.metadata()?;
-    // Root's own folder is writable by another group only on purpose.
-    let is_delegated = folder.uid() == 0 && folder.gid() != 0;
     let is_deliberate =
-        folder.mode() & SETGID != 0 || created.uid() != folder.uid() || is_delegated;
+        folder.mode() & SETGID != 0 || created.uid() != folder.uid() || is_delegated(folder);
     let is_shared = is_group_writable(folder) && created.gid() == folder.gid() && is_deliberate;
 
     let mode = if is_shared { 0o660 } else { 0o600 };
     file.set_permissions(fs::Permissions::from_mode(mode))
+}
+
+/// Returns whether root's folder is writable by another group, which happens only on purpose.
+pub(crate) fn is_delegated(folder: &Metadata) -> bool {
+    folder.uid() == 0 && folder.gid() != 0 && folder.mode() & GROUP_WRITE != 0
 }
 
 /// Returns whether creating the file would give root a path that any other user could have used.

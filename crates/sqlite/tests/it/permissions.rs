@@ -114,6 +114,7 @@ async fn diagnosis_reports_roots_files_and_one_fix_transfers_them_needs_root() {
     let path = state.join("db");
     let created = diagnose(&path, "permissions").await;
     assert!(created.detail.contains("only root can use it"), "{created:?}");
+    assert!(created.detail.contains("if the folder holds only the locks"), "{created:?}");
 
     chown(&state, Some(SERVICE), None).unwrap();
     let excluded = diagnose(&path, "permissions").await;
