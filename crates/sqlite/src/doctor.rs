@@ -10,6 +10,7 @@ use fencelock_core::{Moment, Wakeup};
 use fencelock_store::{
     Store, WakeupSink,
     doctor::{Check, Diagnosis},
+    shell,
     transactional::Call,
 };
 
@@ -141,5 +142,5 @@ async fn wakeups(store: &dyn Store, file: &Path, by: Moment) -> Check {
 
 /// Quotes a path for a shell.
 fn quoted(path: &Path) -> String {
-    format!("'{}'", path.to_string_lossy().replace('\'', "'\\''"))
+    shell::quoted(&path.to_string_lossy())
 }

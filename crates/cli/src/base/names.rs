@@ -5,7 +5,7 @@
 
 use std::ffi::{OsStr, OsString};
 
-use fencelock::{LockName, sync::Names};
+use fencelock::{LockName, store::shell::quoted, sync::Names};
 
 use crate::base::failure::Failure;
 
@@ -77,16 +77,6 @@ pub(crate) fn shell_words<'n>(names: impl IntoIterator<Item = &'n LockName> + Cl
     format!("{prefix}{}", words.join(" "))
 }
 
-/// Quotes a word for the shell, if necessary.
-pub(crate) fn quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:@%+,".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
-    }
-}
-
 fn bytes(argument: &OsStr, encoding: NameEncoding) -> Result<Vec<u8>, Failure> {
     let Some(text) = argument.to_str() else {
         return Err(Failure::usage(
@@ -131,8 +121,8 @@ mod tests {
     fn shell_words_are_quoted() {
         for (names, words) in [
             (&["job"][..], "job"),
-            (&["a/b:1", "日本"], "a/b:1 日本"),
-            (&["my job", "it's"], "'it'\\''s' 'my job'"),
+            (&["a/b:1", "日本"], "a/b:1 '日本'"),
+            (&["my job", "it's"], "\"it's\" 'my job'"),
             (&["{order}:a"], "'{order}:a'"),
             (&["$HOME"], "'$HOME'"),
             (&["-x"], "-- -x"),

@@ -26,7 +26,7 @@ fn paste(fixture: &Fixture, command: &str) -> Finished {
 #[test]
 fn arguments_are_shell_quoted() {
     let fixture = Fixture::new();
-    for (name, words) in [("my job", "'my job'"), ("it's", "'it'\\''s'"), ("日本", "日本")] {
+    for (name, words) in [("my job", "'my job'"), ("it's", "\"it's\""), ("日本", "'日本'")] {
         fixture.acquire(&[name, "--ttl", "1h"]);
         let ended = fixture.run(["run", name, "-n", "--", "true"]);
         ended.assert_refused(75, &[&format!("`fencelock show {words}`")]);

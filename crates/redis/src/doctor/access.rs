@@ -2,13 +2,13 @@
 //!
 //! The command lists follow `docs/operating/acl.md`.
 
-use fencelock_store::doctor::Check;
+use fencelock_store::{doctor::Check, shell::quoted};
 use futures_util::future::join_all;
 use redis::Value;
 
 use super::{
     Setup,
-    advice::{ENABLE, quoted},
+    advice::ENABLE,
     keys::{self, Key},
     server::Server,
 };

@@ -1,6 +1,6 @@
 //! Formats the commands that fix a server, including those that make a change survive a restart.
 
-use fencelock_store::StoreErrorKind;
+use fencelock_store::{StoreErrorKind, shell::quoted};
 
 use crate::{
     config::{
@@ -197,13 +197,4 @@ fn tls_flags(tls: &Tls) -> String {
         }
     }
     flags
-}
-
-/// Quotes a word for a shell, if necessary.
-pub(super) fn quoted(word: &str) -> String {
-    let is_safe = word.chars().all(|c| c.is_ascii_alphanumeric() || "+-_./:".contains(c));
-    if is_safe {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', "'\\''"))
 }

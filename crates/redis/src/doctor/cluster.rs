@@ -1,11 +1,10 @@
 //! Checks that a cluster serves every slot and can promote its replicas.
 
-use fencelock_store::{StoreError, doctor::Check};
+use fencelock_store::{StoreError, doctor::Check, shell::quoted};
 use futures_util::future::join_all;
 
 use super::{
     Members, Setup,
-    advice::quoted,
     server::{Server, text},
 };
 use crate::{

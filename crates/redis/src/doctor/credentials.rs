@@ -1,10 +1,10 @@
 //! Checks that clients and replicas can still authenticate after a failover.
 
-use fencelock_store::doctor::Check;
+use fencelock_store::{doctor::Check, shell::quoted};
 use futures_util::future::join_all;
 
 use super::{
-    advice::{CREDENTIALS, quoted},
+    advice::CREDENTIALS,
     server::{Server, address, field},
 };
 use crate::config::url::RedisUrl;

@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
-use fencelock_store::doctor::Check;
+use fencelock_store::{doctor::Check, shell::quoted};
 use futures_util::future::join_all;
 use redis::Value;
 
 use super::{
     Members, Setup,
-    advice::{Advice, quoted},
+    advice::Advice,
     identity::Monitored,
     server::{Server, field, text},
 };

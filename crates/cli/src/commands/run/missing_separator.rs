@@ -5,8 +5,9 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use fencelock::store::shell::quoted;
+
 use crate::base::console::Console;
-use crate::base::names::quoted;
 
 /// Programs that are commonly given `--` before a command or arguments that they pass on.
 const PROGRAMS: &str = "aws-vault bundle cargo chroot doas docker doppler env fencelock flock \

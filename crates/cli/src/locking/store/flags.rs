@@ -4,8 +4,9 @@
 //! Settings from the user-wide or `--config` file are not repeated. A URL with a password is
 //! replaced by `--distributed`, which stops the command from falling back to the default store.
 
+use fencelock::store::shell::quoted;
+
 use super::{Node, Store, password};
-use crate::base::names::quoted;
 use crate::settings::{Config, Dialect, Origin, Sourced};
 
 impl Store {
