@@ -24,6 +24,8 @@ pub(super) struct Role {
     pub(super) is_expected: bool,
     pub(super) can_log_in: bool,
     pub(super) manages_roles: bool,
+    /// It can drop the table, as the schema's owner or a member of that role.
+    pub(super) owns_schema: bool,
     pub(super) has_grant_to_read: bool,
     pub(super) may_read: bool,
     pub(super) may_write: bool,
@@ -57,6 +59,7 @@ pub(super) async fn roles(session: &Session) -> Result<Vec<Role>, Failure> {
             is_expected: row.try_get("is_expected")?,
             can_log_in: row.try_get("can_log_in")?,
             manages_roles: row.try_get("manages_roles")?,
+            owns_schema: row.try_get("owns_schema")?,
             has_grant_to_read: row.try_get("has_grant_to_read")?,
             may_read: row.try_get("may_read")?,
             may_write: row.try_get("may_write")?,

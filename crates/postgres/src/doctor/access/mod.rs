@@ -29,7 +29,8 @@ pub(super) async fn check(session: &Session) -> Result<Check, Failure> {
     let grants = catalog::grants(session).await?;
     let public_may_read = roles.iter().any(|role| role.name == PUBLIC && role.may_read);
     let roles_with = |access| -> Vec<&Role> {
-        let has_access = |role: &&Role| classify(role, &grants, public_may_read) == Some(access);
+        let has_access =
+            |role: &&Role| classify(role, &roles, &grants, public_may_read) == Some(access);
         roles.iter().filter(has_access).collect()
     };
 
@@ -64,7 +65,12 @@ pub(super) async fn check(session: &Session) -> Result<Check, Failure> {
 }
 
 /// Returns `None` for a role that is not worth naming.
-fn classify(role: &Role, grants: &[Grant], public_may_read: bool) -> Option<Access> {
+fn classify(
+    role: &Role,
+    roles: &[Role],
+    grants: &[Grant],
+    public_may_read: bool,
+) -> Option<Access> {
     if role.is_expected {
         return None;
     }
@@ -75,7 +81,7 @@ fn classify(role: &Role, grants: &[Grant], public_may_read: bool) -> Option<Acce
         return None;
     }
 
-    if role.can_log_in && role.has_client_privileges {
+    if role.has_client_privileges && roles.iter().any(|client| logs_in_through(client, role)) {
         return Some(Access::Client);
     }
     if has_grant_to_write {
@@ -86,7 +92,17 @@ fn classify(role: &Role, grants: &[Grant], public_may_read: bool) -> Option<Acce
         return Some(if role.manages_roles { Access::Client } else { Access::Writer });
     }
 
+    if role.owns_schema {
+        return Some(Access::Client);
+    }
+
     // What a role can do only as part of `PUBLIC` is reported once, under that name.
     let reads_in_own_right = role.has_grant_to_read || (role.may_read && !public_may_read);
     (reads_in_own_right && !role.may_write).then_some(Access::Reader)
+}
+
+/// Returns `true` if `client` is a client that is `role`, or gets its privileges from that group.
+fn logs_in_through(client: &Role, role: &Role) -> bool {
+    let is_member = client.name == role.name || client.sources.contains(&role.name);
+    is_member && client.can_log_in && client.has_client_privileges
 }

@@ -1,6 +1,6 @@
 -- What each role, and PUBLIC, can do with the lock table. $1 is its schema and $2 its name.
 WITH locks AS (
-    SELECT c.oid, c.relowner, c.relacl
+    SELECT c.oid, c.relowner, c.relacl, n.nspowner
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE n.nspname = $1::name AND c.relname = $2::name
 ),
@@ -37,6 +37,7 @@ SELECT
         AS is_expected,
     coalesce(r.rolcanlogin, false) AS can_log_in,
     coalesce(r.rolcreaterole, false) AS manages_roles,
+    coalesce(pg_has_role(r.oid, locks.nspowner, 'MEMBER'), false) AS owns_schema,
     coalesce(r.oid, 0) IN (SELECT grantee FROM grants WHERE privilege_type = 'SELECT')
         AS has_grant_to_read,
     has_any_column_privilege(subject, locks.oid, 'SELECT') AS may_read,

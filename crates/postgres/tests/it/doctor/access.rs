@@ -229,6 +229,27 @@ async fn clients_that_share_a_group_are_named_without_a_warning_needs_postgres()
     }
 }
 
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_group_of_clients_is_named_without_a_warning_needs_postgres() {
+    let shop = Shop::start().await;
+    shop.sql("GRANT SELECT, INSERT, UPDATE, DELETE ON fencelock_locks TO team");
+    assert_eq!(writers(&shop.access().await), "team");
+
+    shop.sql("CREATE ROLE web LOGIN IN ROLE team");
+
+    assert_eq!(shop.access().await.detail, "app, team, web can also use and break these locks");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_owner_of_the_schema_is_not_called_a_reader_needs_postgres() {
+    let shop = Shop::start().await;
+    shop.sql("GRANT SELECT ON fencelock_locks TO reports; ALTER SCHEMA public OWNER TO reports");
+
+    assert_eq!(shop.access().await.detail, "app, reports can also use and break these locks");
+}
+
 /// Hosted services give their customers such a role instead of a superuser.
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
