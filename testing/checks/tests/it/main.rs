@@ -7,3 +7,4 @@ mod layers;
 mod links;
 mod releases;
 mod report;
+mod unlisted_breaks;
