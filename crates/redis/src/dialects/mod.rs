@@ -33,7 +33,7 @@ use self::{common::ops::DialectOps, native::Native, plain::formats, symfony::Sym
 ///
 /// | Dialect | Value at `NAME` | Other keys | Channel |
 /// |---|---|---|---|
-/// | `redisson` | Hash of owner to count | `{NAME}:fencelock_hold:` followed by `TOKEN`, `TOKEN:end` or `index` | `redisson_lock__channel:{NAME}` |
+/// | `redisson` | Hash of owner to count | `{NAME}:fencelock_hold:` followed by `TOKEN` or `index` | `redisson_lock__channel:{NAME}` |
 /// | `redisson-fenced` | As `redisson` | Also `redisson_lock_token:{NAME}` | As `redisson` |
 /// | `redisson-spin` | As `redisson` | As `redisson` | None |
 /// | `redisson-fair` | As `redisson` | `redisson_lock_queue:{NAME}`, `redisson_lock_timeout:{NAME}` | One per waiter |

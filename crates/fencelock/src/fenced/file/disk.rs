@@ -60,7 +60,7 @@ fn create_beside(path: &Path, protected: &Path) -> io::Result<File> {
     let file = File::create_new(path)?;
     let Some(model) = if_found(fs::metadata(protected))? else { return Ok(file) };
 
-    // A file that everyone can read keeps its group, through which older clients may write to it.
+    // A file that everyone can read keeps its group, through which other users may write to it.
     let mode = file.metadata()?.mode();
     if mode & READ_BITS != READ_BITS {
         set_access(&file, &model, mode | (model.mode() & READ_BITS))?;

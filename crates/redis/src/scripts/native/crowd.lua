@@ -116,7 +116,7 @@ make_crowds = function()
       or crowd.used > MAX_WEIGHT then
       return NO_TOKEN
     end
-    -- An older client's renewal can change a share's marks without counting the change.
+    -- A stored count may have missed a change of a share's marks.
     local unattended = math.max(0, math.min(crowd.unattended, crowd.count))
     return format('%07d%016.0f%04d%04d1', crowd.used, crowd.first, crowd.revoked, unattended)
   end

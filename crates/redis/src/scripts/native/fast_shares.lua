@@ -97,7 +97,7 @@ local function load_fast_shares()
     local summary = '00000000000000000000000000000000'
     if record.count > fast.FEW_SHARES then
       local totals = record.summary
-      -- An older client's renewal can change a share's marks without counting the change.
+      -- A stored count may have missed a change of a share's marks.
       local unattended = math.max(0, math.min(totals.unattended, record.count))
       summary = string.format('%07d%s%04d%04d1', totals.used, totals.earliest_end, totals.revoked, unattended)
     end

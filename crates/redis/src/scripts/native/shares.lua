@@ -7,10 +7,7 @@
 --   3. The roster is sorted by fencing token.
 --   4. Some share ends at or after the record's end, which may be earlier than the last share's.
 --
--- Versions 0.1.0 and 0.1.1 ignore the summary and zero it in every write but one: a renewal that
--- stays within the record's end. That changes no weight or fencing token and moves an end later, so
--- it preserves the invariants. They need invariant 4, because they assume that a share that ends
--- before the record is not the last. No version frees a lock without reading all of its shares.
+-- A stored record may have zeros in place of the summary. No lock is freed without reading all shares.
 --
 -- Fields of `record.crowd`:
 --   count, used, revoked, unattended, first  totals over all shares

@@ -5,7 +5,7 @@
 --   <hold key>  one for each of our holds, expired or not: '' if the lock counts it, '?' if it may
 --               belong to an earlier lock of the same owner, 'x' if it expired and was subtracted
 --   limit       '<ms> <gap>', see validity_limit; 0 ms is no limit, and absent means '0 0'
--- A hold key that is missing from the index was written by an older client, and is valid.
+-- A stored hold key may be missing from the index, and is still valid.
 -- A stored lock may also have a key and an index field called <hold key>:end. They are ignored.
 
 -- Covers the time that passes inside a script, in ms.
