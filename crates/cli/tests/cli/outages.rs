@@ -4,7 +4,7 @@ use fencelock_testkit::port::ReservedPort;
 use fencelock_testkit::{Process, Proxy, RedisServer, Replicated, eventually};
 
 use crate::support::faults::{break_disk, redis, reloadable, start_loading};
-use crate::support::{Finished, Fixture, LIMIT, PATIENT, finish, wait_for_stderr};
+use crate::support::{Finished, Fixture, LIMIT, PATIENT, finish, objects, wait_for_stderr};
 
 #[test]
 fn only_an_explicit_wait_outlasts_a_replica() {
@@ -469,4 +469,20 @@ fn full_seed_is_reported_before_one_that_is_down_but_after_a_denial() {
             Fixture::at(&url).run(["show", "job"]).assert_refused(code, &[cause]);
         }
     }
+}
+
+/// With this TTL and grace period, the claim of 3 s leaves enough time to stop the command.
+#[test]
+fn a_command_that_waited_begins_with_its_ttl() {
+    let server = RedisServer::start();
+    let fixture = Fixture::on(&server);
+    let token = fixture.acquire(&["job", "--ttl", "5m"]);
+    let mut waiter = fixture.start("run job --ttl 8s --grace 100ms --json -- true".split(' '));
+    until_subscribed(&server);
+
+    assert_eq!(fixture.run(["release", "job", "--token", &token]).code, 0);
+
+    let ended = finish(&mut waiter);
+    let grant = objects(&ended.stderr).pop().unwrap();
+    assert!(grant["validity_ms"].as_u64().unwrap() > 5_000, "{grant}");
 }

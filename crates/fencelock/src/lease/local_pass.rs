@@ -161,6 +161,11 @@ impl LocalPass {
         self.passing_ended.load(Ordering::Acquire) || self.is_revoked()
     }
 
+    /// Counts the turn from `now`.
+    pub(crate) fn begin_turn(&self, now: Moment) {
+        self.state().turn_began = now;
+    }
+
     /// Starts the next tenure if the turn and the range of fencing tokens allow it.
     pub(super) fn pass(&self, now: Moment, ttl: Ttl) -> Option<Tenure> {
         let mut state = self.state();

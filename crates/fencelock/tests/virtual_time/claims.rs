@@ -93,7 +93,7 @@ async fn whole_claim_needs_no_request_for_a_third_of_the_ttl() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn explicit_claim_is_used_and_then_extended() {
+async fn explicit_claim_is_used_and_extended_before_the_work() {
     let lock = BusyLock::new().await;
     let mutex = lock.client.mutex(NAME).claim(secs(3));
     let call = lock.queue(mutex.lock()).await;
@@ -102,10 +102,27 @@ async fn explicit_claim_is_used_and_then_extended() {
     lock.hand_off();
     lock.deliver_wakeups().await;
     let guard = call.await.unwrap();
-    assert_eq!(lock.renewals(), 0);
 
-    sleep(millis(60)).await;
+    assert_eq!(lock.renewals(), 1);
     assert!(guard.validity_left() > secs(29));
+}
+
+#[tokio::test(start_paused = true)]
+async fn holder_that_polled_or_has_a_long_ttl_begins_with_its_ttl() {
+    for (ttl, polls) in [(7, true), (30, true), (3_600, true), (61, false), (3_600, false)] {
+        let lock = BusyLock::new().await;
+        if polls {
+            lock.faulty.inject(Operation::Listen, Fault::Fail(StoreErrorKind::Unavailable));
+        }
+        let mutex = lock.client.mutex(NAME).ttl(secs(ttl));
+        let call = lock.queue(mutex.lock()).await;
+
+        lock.hand_off();
+        lock.deliver_wakeups().await;
+        let left = call.await.unwrap().validity_left();
+
+        assert!(left > secs(ttl) * 9 / 10, "{left:?} of {ttl} s");
+    }
 }
 
 /// The request that announces the subscription asks for a long claim, but finds the short one.
@@ -121,10 +138,6 @@ async fn hand_off_during_the_subscription_is_a_short_claim_like_any_other() {
         lock.faulty.resume();
         let guard = call.await.unwrap();
 
-        sleep(millis(30)).await;
-        assert_eq!(lock.renewals(), 0, "{ttl:?}");
-
-        sleep(millis(30)).await;
         assert!(guard.validity_left() > ttl * 9 / 10, "{ttl:?}");
     }
 }

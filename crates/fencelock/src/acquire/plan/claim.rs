@@ -1,10 +1,7 @@
 //! Chooses the claim: the lease that a hand-off grants until its first renewal.
 //!
-//! Work that begins on a claim must survive the pauses that its TTL allows for, but a frozen waiter
-//! stops the queue for its claim. A claim is therefore long only where work begins on it.
-//!
-//! A default claim is the whole TTL or less than half of it. One in between is not renewed early,
-//! so its holder would have a weaker lease than any other.
+//! A claim of the whole TTL needs no extension before the work, but a frozen waiter stops the queue
+//! for as long as its claim. A claim is therefore long only where that saves a request.
 
 use std::time::Duration;
 

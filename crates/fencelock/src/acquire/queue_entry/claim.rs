@@ -1,4 +1,4 @@
-//! Extends the lease of a hand-off before its caller starts work, unless the keeper can.
+//! Extends the lease of a hand-off before its caller starts work, if it is short or has arrived late.
 //!
 //! The claim must last until the reply to that renewal. If it arrives too late for that, its waiter
 //! rejoins at the back of the queue.
@@ -8,7 +8,7 @@ use std::time::Duration;
 use fencelock_store::StoreError;
 
 use crate::{
-    acquire::{plan::Plan, wait_state::WaitState},
+    acquire::wait_state::WaitState,
     guard::Guard,
     types::{Error, Renew},
 };
@@ -37,7 +37,7 @@ impl Claim {
     /// Renews the lease for the full TTL if that cannot be left to the keeper.
     pub(super) async fn extend(&self, wait: &mut WaitState<'_>) -> Result<(), Error> {
         let WaitState { context, plan, .. } = *wait;
-        if !self.needs_extension(plan) {
+        if !self.needs_extension(wait) {
             return Ok(());
         }
 
@@ -52,12 +52,18 @@ impl Claim {
             Err(context.store_error(error).with_names(plan.names()))
         });
 
+        // The client's turn is for the work of its tasks, so the extension must not use it up.
+        self.guard.cell().local.begin_turn(context.clock.now());
+
         // The keeper may have succeeded meanwhile.
-        if self.needs_extension(plan) { renewed } else { Ok(()) }
+        if self.needs_extension(wait) { renewed } else { Ok(()) }
     }
 
-    fn needs_extension(&self, plan: &Plan) -> bool {
-        let is_partial = self.reported < plan.ttl().as_duration();
+    fn needs_extension(&self, wait: &WaitState<'_>) -> bool {
+        let WaitState { options, plan, .. } = *wait;
+        let ttl = plan.ttl().as_duration();
+
+        let is_partial = self.reported < ttl;
         if is_partial && plan.lease_options.renewal == Renew::Manual {
             return true;
         }
@@ -65,9 +71,15 @@ impl Claim {
             return false;
         }
 
+        // From its first moment, work must survive what it would survive just before any renewal.
+        let left = self.guard.validity_left();
+        let is_short = self.term < ttl && left < ttl / 3 * 2;
+        if is_short && !options.caller_extends_claim {
+            return true;
+        }
+
         // A round trip can take twice as long as the grant took to arrive. If less than that remains,
         // the claim could expire after the caller's work has started.
-        let left = self.guard.validity_left();
         let has_arrived_late = is_partial && left < self.reported / 3 * 2;
 
         has_arrived_late || self.is_nearly_used_up(left)
