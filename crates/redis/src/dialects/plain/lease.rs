@@ -9,7 +9,7 @@ use fencelock_core::{
 use fencelock_store::{StoreResult, fork::Lazy};
 use redis::Value;
 
-use super::Format;
+use super::{Format, Wake};
 use crate::{
     dialects::common::{
         driver,
@@ -59,6 +59,8 @@ pub(super) fn decode_renewal(
 }
 
 static SHORTEN: Lazy<Script> = script!(PLAIN_LEASE, "plain/shorten.lua");
+static SHORTEN_AND_SIGNAL: Lazy<Script> =
+    script!(PLAIN_LEASE, "acl.lua", "plain/signal.lua", "plain/shorten.lua");
 
 pub(crate) async fn shorten(
     format: &Format,
@@ -66,9 +68,12 @@ pub(crate) async fn shorten(
     request: &ShortenRequest,
     by: Moment,
 ) -> StoreResult<Shortened> {
-    let mut call = executor.script(&SHORTEN, &request.names, 2, 64);
+    let script = if matches!(format.wake, Wake::List(_)) { &SHORTEN_AND_SIGNAL } else { &SHORTEN };
+
+    let mut call = format.wake.call(executor, script, request.names.as_slice());
     call.arg(&format.expected(&request.token, request.value.as_deref()));
     call.arg(request.ttl.as_millis());
+    call.arg(request.names.len());
     driver::shorten(executor, call, request, by).await
 }
 

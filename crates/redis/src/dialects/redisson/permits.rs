@@ -258,6 +258,7 @@ async fn shorten(
     let mut call = permits.keys_of(executor, request.names.first()).call(&RENEW);
     call.arg(b"n").arg(request.token.as_bytes());
     call.arg(request.ttl.as_millis());
+    push_channel(&mut call, executor, request.names.first());
     driver::shorten(executor, call, request, by).await
 }
 

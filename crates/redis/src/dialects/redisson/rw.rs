@@ -188,7 +188,8 @@ async fn renew(
     .await
 }
 
-static SHORTEN: Lazy<Script> = script!(REDISSON_RW_LEASE, "acl.lua", "redisson/rw/shorten.lua");
+static SHORTEN: Lazy<Script> =
+    script!(REDISSON_RW_LEASE, "acl.lua", "redisson/rw/free.lua", "redisson/rw/shorten.lua");
 
 async fn shorten(
     executor: &Executor,
@@ -200,6 +201,11 @@ async fn shorten(
     let mut call = keys.call(&SHORTEN);
     call.arg(count.as_bytes()).arg(&own_field(&request.token));
     call.arg(request.ttl.as_millis());
+
+    call.arg(publish_mode(executor));
+    for name in request.names.iter() {
+        call.arg(&channel(&executor.key(name)));
+    }
     driver::shorten(executor, call, request, by).await
 }
 

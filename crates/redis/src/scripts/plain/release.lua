@@ -18,6 +18,10 @@ for i = 1, names do
     wrote = true
   elseif not value then
     gone = true
+    -- The lease has expired, which no waiter was told.
+    if ARGV[2] then
+      delete(i, names)
+    end
   else
     if type(value) == 'table' and string.sub(value.err, 1, 9) ~= 'WRONGTYPE' then
       return value

@@ -2,13 +2,17 @@
 -- block on a list of one element that lives for a second. Not a script of its own.
 -- Interop test: tests/plain_family.rs.
 
--- Deletes KEYS[i], one of so many names; the list that signals it is as far behind.
-local function delete(i, names)
-  local signal = KEYS[names + i]
+-- Wakes one waiter of the list.
+local function wake(signal)
   need(signal, 'LPUSH', 'PEXPIRE')
   redis.call('DEL', signal)
   redis.call('LPUSH', signal, '1')
   redis.call('PEXPIRE', signal, 1000)
+end
+
+-- Deletes KEYS[i], one of so many names; the list that signals it is as far behind.
+local function delete(i, names)
+  wake(KEYS[names + i])
   redis.call('DEL', KEYS[i])
 end
 

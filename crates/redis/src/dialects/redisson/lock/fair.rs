@@ -44,9 +44,14 @@ static FORCE: Lazy<Script> = script!(
 /// How long a dead Fencelock waiter blocks the queue: three of its polling intervals.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Returns the key of a lock's list of waiters.
+pub(super) fn queue(key: &[u8]) -> Vec<u8> {
+    prefixed("redisson_lock_queue", key)
+}
+
 fn keys<'a>(executor: &'a Executor, name: &'a LockName) -> Keys<'a> {
     Keys::new(executor, [name])
-        .with_auxiliary(|key| prefixed("redisson_lock_queue", key))
+        .with_auxiliary(queue)
         .with_auxiliary(|key| prefixed("redisson_lock_timeout", key))
 }
 

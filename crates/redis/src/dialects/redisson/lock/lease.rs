@@ -6,7 +6,7 @@ use fencelock_core::{
 };
 use fencelock_store::{StoreResult, fork::Lazy};
 
-use super::{Lock, owner_argument};
+use super::{Lock, fair, owner_argument};
 use crate::{
     dialects::{
         common::{
@@ -46,22 +46,25 @@ pub(crate) async fn renew(
     .await
 }
 
-static SHORTEN: Lazy<Script> = script!(REDISSON_LEASE, "redisson/lock/shorten.lua");
+static SHORTEN: Lazy<Script> =
+    script!(REDISSON_LEASE, "redisson/lock/free.lua", "redisson/lock/shorten.lua");
 
 pub(crate) async fn shorten(
-    _: &Lock,
+    lock: &Lock,
     executor: &Executor,
     request: &ShortenRequest,
     by: Moment,
 ) -> StoreResult<Shortened> {
     let keys = Keys::new(executor, request.names.iter())
         .with_auxiliary(|key| hold(key, &request.token))
-        .with_auxiliary(hold_index);
+        .with_auxiliary(hold_index)
+        .with_auxiliary_if(lock.queues, fair::queue);
     let count = keys.names().to_string();
 
     let mut call = keys.call(&SHORTEN);
     call.arg(count.as_bytes()).arg(&own_field(&request.token));
     call.arg(request.ttl.as_millis());
+    lock.push_channel(&mut call, executor, request.names.iter());
     driver::shorten(executor, call, request, by).await
 }
 

@@ -1,8 +1,10 @@
--- shorten (redisson lock): compare, then bring the expiry nearer, never later. Begins with held.lua
--- and holds.lua.
+-- shorten (redisson lock): compare, then bring the expiry nearer, never later. Begins with held.lua,
+-- holds.lua and free.lua.
 --
--- KEYS  the names, in order, none twice; then a hold of each; then the index of each (holds.lua)
--- ARGV  1 how many names, 2 the token's own field, 3 ttl_ms
+-- KEYS  the names, in order, none twice; then a hold of each; then the index of each (holds.lua);
+--       then the queue, if the lock is fair
+-- ARGV  1 how many names, 2 the token's own field, 3 ttl_ms, 4 how to tell (free.lua), then the
+--       channel of each
 --
 -- Reply: the most time left in ms, or why it is not held (held.lua; nothing changed)
 --
@@ -26,6 +28,10 @@ for i = 1, count do
   end
   if redis.call('HGET', KEYS[i], owners[i] or ARGV[2]) == '1' then
     redis.call('PEXPIRE', KEYS[i], ttl, 'LT')
+    -- The waiters' timers are still set to the old expiry.
+    local queue = KEYS[3 * count + i]
+    local first = queue and redis.call('LINDEX', queue, 0)
+    wake(ARGV[4], first and ARGV[4 + i] .. ':' .. first or ARGV[4 + i])
     -- Otherwise the next entry would take the change for another client's.
     if is_only_hold then
       redis.call('PEXPIRE', index, ttl, 'LT')

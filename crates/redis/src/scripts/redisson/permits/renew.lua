@@ -2,7 +2,8 @@
 -- permits.lua.
 --
 -- KEYS  of each lease the name and its set
--- ARGV  1 'l' later, 'n' nearer; then for each lease: token, ttl_ms
+-- ARGV  1 'l' later, 'n' nearer; then for each lease: token, ttl_ms. With 'n' there is one lease, and then
+--       4 and 5 how and where to tell (permits.lua)
 --
 -- Reply: a list, for each lease a number, the time left in ms, or a string: 'a' it is over, or nothing is
 -- known of it, 'f' and what is there else, 'e' and an error
@@ -28,6 +29,10 @@ for lease = 1, #KEYS / 2 do
       redis.call('ZREM', set, '')
       for number = 0, count - 1 do
         redis.call('ZADD', set, 'XX', moved, permit(token, number))
+      end
+      -- The waiters' timers are still set to the old expiry.
+      if moved < ends then
+        say(ARGV[4], ARGV[5], count)
       end
       replies[lease] = moved - now
     end

@@ -1,7 +1,9 @@
--- shorten (redisson rw): compare, then bring the expiry nearer, never later. Begins with held.lua.
+-- shorten (redisson rw): compare, then bring the expiry nearer, never later. Begins with held.lua
+-- and free.lua.
 --
 -- KEYS  the names, in order, none twice; then the key of a reader's lease for each
--- ARGV  1 how many names, 2 the token's own field, 3 ttl_ms
+-- ARGV  1 how many names, 2 the token's own field, 3 ttl_ms, 4 how to tell (free.lua), then the
+--       channel of each
 --
 -- Reply: the most time left in ms, or why it is not held (held.lua; nothing changed)
 --
@@ -23,6 +25,8 @@ for i = 1, count do
   if how == 'r' and redis.call('HLEN', KEYS[i]) == 2 then
     redis.call('PEXPIRE', KEYS[i], ttl, 'LT')
   end
+  -- The waiters' timers are still set to the old expiry.
+  say(ARGV[4], ARGV[4 + i], '1')
   most = math.max(most, left >= 0 and left < ttl and left or ttl)
 end
 return most
