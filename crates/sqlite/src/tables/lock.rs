@@ -27,9 +27,9 @@ pub(crate) enum Rebind<'r> {
 }
 
 impl Rebind<'_> {
-    /// Returns the binding to store with a record in `state`, which replaces the row `before`.
-    fn resolve(self, state: RecordState, before: &Slot, here: &Surroundings) -> Option<Bound> {
-        if matches!(state, RecordState::Free | RecordState::Shared) {
+    /// Returns the binding to store with `record`, which replaces the row `before`.
+    fn resolve(self, record: &Record, before: &Slot, here: &Surroundings) -> Option<Bound> {
+        if matches!(record.state, RecordState::Free | RecordState::Shared) {
             return None;
         }
 
@@ -37,6 +37,8 @@ impl Rebind<'_> {
             Self::As(bound) => bound.cloned(),
             Self::To(binding) => Bound::new(binding, here),
             Self::Keep => match before {
+                // A holder that stops renewing has chosen when its lease ends, and may then exit.
+                Slot::Present(lock) if record.unattended && !lock.record.unattended => None,
                 // Process IDs from another boot or time namespace are not valid here.
                 Slot::Present(lock) if lock.written_here => lock.bound.clone(),
                 _ => None,
@@ -130,7 +132,7 @@ impl Transaction<'_> {
         rebind: Rebind<'_>,
         waiting: u32,
     ) -> rusqlite::Result<()> {
-        let bound = rebind.resolve(record.state, before, self.here);
+        let bound = rebind.resolve(record, before, self.here);
 
         // A free lock uses neither field. These values preserve the row's length, so that a release
         // overwrites it in place and needs no free space, even for a long row.

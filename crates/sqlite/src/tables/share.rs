@@ -168,6 +168,12 @@ pub(crate) fn save(
         if before == Some(share) {
             continue;
         }
+
+        // A holder that stops renewing has chosen when its share ends, and may then exit.
+        if share.unattended && before.is_some_and(|old| !old.unattended) {
+            write(transaction, name, share, None)?;
+            continue;
+        }
         if before.is_some_and(|old| old.binding == share.binding) {
             update(transaction, name, share)?;
             continue;
