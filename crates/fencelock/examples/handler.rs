@@ -5,9 +5,6 @@
 //! with the read instead, as in `docs/guide/rust.md`. The same statement works on PostgreSQL, where
 //! the token is a `BIGINT`.
 //!
-//! A caller that hangs up cancels the handler, which releases the lock at once. The fence keeps that
-//! safe. A handler without one must spawn `Guard::run`, as the same guide shows.
-//!
 //! `axum.rs` uses `LockLayer` to take the lock and choose the status for a whole router.
 //!
 //! `cargo run --example handler [STORE]`

@@ -31,6 +31,8 @@ pub(crate) enum Usage {
     LongHold,
     /// A mutex whose record expires as soon as it is released.
     Idle,
+    /// A mutex whose work is cancelled while its commit is on its way.
+    CancelledCommit,
     Set,
     AcrossSlots,
     Composite,
@@ -122,7 +124,8 @@ pub(crate) enum Event {
         id: u64,
         until: Time,
     },
-    /// The holder stopped working. This is recorded before the release is sent.
+    /// The holder stopped working. This is recorded before the release is sent, and again once a
+    /// cancelled commit has taken effect.
     Ended {
         id: u64,
         at: Time,

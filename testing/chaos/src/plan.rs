@@ -66,6 +66,8 @@ pub(crate) enum Variant {
     PreparedStatements,
     /// Unsafe: library clients force-release locks without telling the checker.
     Forcing,
+    /// Unsafe: library clients release a lock as soon as its commit is cancelled.
+    ReleaseOnCancel,
     /// Unsafe: each command on Redis has its own key prefix.
     Split,
     /// Unsafe: holders update the counters without their fencing tokens.
@@ -247,13 +249,11 @@ pub(crate) struct Scenario {
 impl Scenario {
     /// Returns `true` if a holder that had to wait is paused, and must keep its lock.
     ///
-    /// That needs a queue whose waiters are notified. A quorum and the other dialects have no
-    /// queue. Behind PgBouncer, the campaign's waiters poll, and so get a short claim.
+    /// That needs a queue, which a quorum and the other dialects lack.
     pub(crate) fn pauses_contended_holder(&self) -> bool {
         let has_queue = self.dialect == Dialect::Native && self.store != Store::Quorum;
-        let is_notified = self.store != Store::Pgbouncer;
 
-        self.faults.contains(&Fault::PauseClient) && has_queue && is_notified
+        self.faults.contains(&Fault::PauseClient) && has_queue
     }
 
     /// Returns the options that select this scenario.

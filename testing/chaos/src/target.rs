@@ -25,7 +25,10 @@ pub(crate) const HOT: &str = "{b}hot";
 pub(crate) const LEADER: &str = "{b}leader";
 /// A mutex that is locked only without retention, so that each token comes from the clock.
 pub(crate) const IDLE: &str = "{b}idle";
-pub(crate) const NAMES: [&str; 7] = [LOCKS[0], LOCKS[1], LOCKS[2], SEMAPHORE, HOT, LEADER, IDLE];
+/// A mutex whose holders are cancelled during their commits.
+pub(crate) const CANCELLED: &str = "{b}cancelled";
+pub(crate) const NAMES: [&str; 8] =
+    [LOCKS[0], LOCKS[1], LOCKS[2], SEMAPHORE, HOT, LEADER, IDLE, CANCELLED];
 /// A mutex with the default TTL and claim. Only `pause-client` uses it, so it is not in [`NAMES`].
 pub(crate) const CONTENDED: &str = "{b}contended";
 

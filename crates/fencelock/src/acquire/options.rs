@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use fencelock_core::{Binding, ChosenToken, FencingToken, Mode, Names, RetryStrategy};
 
 use crate::{
+    guard::HOLD_AFTER_CANCEL,
     lease::Policy,
     telemetry::Class,
     types::{BusyView, Error, Order, Renew, Wait},
@@ -39,6 +40,7 @@ pub(crate) struct LockOptions {
     pub(crate) label: Option<String>,
     pub(crate) renewal: Renew,
     pub(crate) policy: Policy,
+    pub(crate) hold_after_cancel: Duration,
     pub(crate) binding: Option<Binding>,
     pub(crate) floor: Option<FencingToken>,
     pub(crate) require_fencing: bool,
@@ -71,6 +73,7 @@ impl LockOptions {
             label: None,
             renewal: Renew::default(),
             policy: Policy::default(),
+            hold_after_cancel: HOLD_AFTER_CANCEL,
             binding: None,
             floor: None,
             require_fencing: false,

@@ -88,7 +88,7 @@ pub(super) fn run<G: Scope, T>(guard: G, work: impl FnOnce(G::Held) -> T) -> Res
 pub(super) fn scoped<T>(guard: &impl Scope, step: impl FnOnce() -> T) -> Result<T, Error> {
     let locks = guard.begin_work();
     guard.check_live()?;
-    Ok(scope::scoped_blocking(locks, step))
+    Ok(scope::scoped_blocking(&locks, step))
 }
 
 /// Implements [`Scope`] for a guard with a single lease.

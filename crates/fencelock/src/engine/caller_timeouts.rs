@@ -34,7 +34,7 @@ use crate::types::Error;
 
 /// The names whose waiters have recently been cancelled.
 #[derive(Default)]
-pub(super) struct CallerTimeouts(Mutex<HashMap<LockName, Backlog>>);
+pub(crate) struct CallerTimeouts(Mutex<HashMap<LockName, Backlog>>);
 
 impl CallerTimeouts {
     fn cancelled(&self, names: &Names, call: Cancelled, now: Moment) {
@@ -58,6 +58,13 @@ impl CallerTimeouts {
     /// Records that the turn of a call came too late for it.
     pub(super) fn wasted(&self, names: &Names, now: Moment) {
         self.each(names, now, |backlog| backlog.wasted(now));
+    }
+
+    /// Records that a call was cancelled during its work, and so keeps the lock.
+    ///
+    /// The next waiter is then about to give up too, so one such turn can renew a backlog for ever.
+    pub(crate) fn interrupted(&self, names: &Names, now: Moment) {
+        self.each(names, now, |backlog| backlog.turns = Turns::Inferred);
     }
 
     fn each(&self, names: &Names, now: Moment, mut visit: impl FnMut(&mut Backlog)) {

@@ -92,7 +92,7 @@ pub(crate) struct Context {
     pub(crate) hand_offs_until: Contested<Moment>,
     /// Until when a long wait is not reported again, by name.
     pub(super) silent_until: Contested<Moment>,
-    pub(super) caller_timeouts: CallerTimeouts,
+    pub(crate) caller_timeouts: CallerTimeouts,
     pub(crate) owners: Owners,
     /// The store's address for messages, without its password.
     pub(crate) display: Arc<str>,

@@ -16,7 +16,7 @@ use crate::{
 #[derive(Clone)]
 pub struct Held {
     pub(super) context: Arc<Context>,
-    cell: Arc<LeaseCell>,
+    pub(super) cell: Arc<LeaseCell>,
     tenure: Tenure,
 }
 

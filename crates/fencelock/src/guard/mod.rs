@@ -2,6 +2,7 @@
 
 pub(crate) mod detach;
 mod held;
+mod interruption;
 mod late_loss;
 mod release;
 pub(crate) mod scope;
@@ -19,6 +20,7 @@ use fencelock_core::{
 use self::detach::detach;
 pub use self::{held::Held, release::Released, token_lease::TokenLease};
 pub(crate) use self::{
+    interruption::HOLD_AFTER_CANCEL,
     late_loss::check_released,
     scope::ScopedLock,
     set::{GuardSet, first},
@@ -63,6 +65,7 @@ pub struct Guard {
     context: Arc<Context>,
     cell: Arc<LeaseCell>,
     tenure: Tenure,
+    hold_after_cancel: Duration,
 }
 
 impl Guard {
@@ -81,7 +84,7 @@ impl Guard {
         context.catch_up(&cell);
 
         let tenure = cell.local.tenure();
-        let guard = Self { context, cell, tenure };
+        let guard = Self { context, cell, tenure, hold_after_cancel: HOLD_AFTER_CANCEL };
         if guard.context.is_closed() {
             // `close` ran before the registration, so it missed this lease.
             guard.context.lose(&guard.cell, LossReason::Closed);
@@ -91,7 +94,7 @@ impl Guard {
 
     /// Creates the guard for a local pass. The lease is already registered.
     pub(crate) fn passed(context: Arc<Context>, cell: Arc<LeaseCell>, tenure: Tenure) -> Self {
-        Self { context, cell, tenure }
+        Self { context, cell, tenure, hold_after_cancel: HOLD_AFTER_CANCEL }
     }
 
     /// Extends the lease to at least `ttl` from now, and uses `ttl` for later renewals.
@@ -530,7 +533,7 @@ impl Guard {
     /// returns the lock for nesting checks. Check that the lock is not lost before the work runs.
     pub(crate) fn begin_work(&self) -> ScopedLock {
         self.cell.work.begin();
-        ScopedLock::of(&self.context, self.names(), &self.cell.info.mode)
+        ScopedLock { held: self.held(), hold_after_cancel: self.hold_after_cancel }
     }
 
     pub(crate) fn held(&self) -> Held {

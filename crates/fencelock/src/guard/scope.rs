@@ -5,14 +5,14 @@
 
 use std::{
     future::{Future, poll_fn},
-    sync::Arc,
     task::Poll,
+    time::Duration,
 };
 
 use fencelock_core::{LockName, LossReason, Mode, Names};
 use fencelock_store::rt;
 
-use super::{Guard, Held, check_released, release};
+use super::{Guard, Held, check_released, interruption::Interruption, release};
 use crate::{
     engine::Context,
     types::{Error, ErrorKind},
@@ -26,18 +26,18 @@ rt::task_local! {
 /// A lock held by an enclosing `run`.
 #[derive(Clone)]
 pub(crate) struct ScopedLock {
-    store: Arc<str>,
-    names: Names,
-    mode: Mode,
+    pub(super) held: Held,
+    pub(super) hold_after_cancel: Duration,
 }
 
 impl ScopedLock {
-    pub(super) fn of(context: &Context, names: &Names, mode: &Mode) -> Self {
-        Self { store: Arc::clone(&context.identity), names: names.clone(), mode: mode.clone() }
+    fn conflicts(&self, context: &Context, mode: &Mode, intent: Intent) -> bool {
+        let is_same_store = self.held.context.identity == context.identity;
+        is_same_store && conflicts(&self.held.cell.info.mode, mode, intent)
     }
 
     fn includes(&self, name: &LockName) -> bool {
-        self.names.as_slice().binary_search(name).is_ok()
+        self.held.names().as_slice().binary_search(name).is_ok()
     }
 }
 
@@ -65,8 +65,7 @@ pub(crate) fn check_trying(context: &Context, names: &Names, mode: &Mode) -> Res
 fn check(context: &Context, names: &Names, mode: &Mode, intent: Intent) -> Result<(), Error> {
     let checked = HELD_HERE.try_with(|enclosing| {
         for held in enclosing {
-            let is_same_store = *held.store == *context.identity;
-            if !is_same_store || !conflicts(&held.mode, mode, intent) {
+            if !held.conflicts(context, mode, intent) {
                 continue;
             }
 
@@ -147,8 +146,12 @@ pub(crate) async fn scoped<Fut: Future>(
     state: impl Fn() -> Option<LossReason>,
     lost: impl Future<Output = LossReason>,
 ) -> Result<Fut::Output, LossReason> {
+    let enclosing = around(&here);
+    // This is dropped after the work, and before the caller's guard.
+    let mut interruption = Interruption { locks: here, is_suspended: false };
+
     // Create the future inside the scope too. It is dropped before any release.
-    let scoped = HELD_HERE.scope(around(here), async { work().await });
+    let scoped = HELD_HERE.scope(enclosing, async { work().await });
     rt::pin!(scoped);
     rt::pin!(lost);
 
@@ -161,20 +164,25 @@ pub(crate) async fn scoped<Fut: Future>(
         if let Poll::Ready(reason) = lost.as_mut().poll(cx) {
             return Poll::Ready(Err(reason));
         }
-        scoped.as_mut().poll(cx).map(Ok)
+
+        // A panic skips the second assignment.
+        interruption.is_suspended = false;
+        let poll = scoped.as_mut().poll(cx);
+        interruption.is_suspended = poll.is_pending();
+        poll.map(Ok)
     })
     .await
 }
 
 /// Works like [`scoped`] for blocking work, which cannot be cancelled on loss.
 #[cfg(feature = "blocking")]
-pub(crate) fn scoped_blocking<T>(here: Vec<ScopedLock>, work: impl FnOnce() -> T) -> T {
+pub(crate) fn scoped_blocking<T>(here: &[ScopedLock], work: impl FnOnce() -> T) -> T {
     HELD_HERE.sync_scope(around(here), work)
 }
 
 /// Appends `here` to the locks of the enclosing scopes.
-fn around(here: Vec<ScopedLock>) -> Vec<ScopedLock> {
+fn around(here: &[ScopedLock]) -> Vec<ScopedLock> {
     let mut around = HELD_HERE.try_with(Clone::clone).unwrap_or_default();
-    around.extend(here);
+    around.extend_from_slice(here);
     around
 }

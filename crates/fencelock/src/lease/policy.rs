@@ -8,7 +8,7 @@
 //!
 //! A lease released before `min_hold` stays in the store for the remaining time, marked as
 //! unattended. The minimum applies only once a caller has received the grant, because no work can
-//! have been done before that.
+//! have been done before that. Cancelled work raises that minimum to its `hold_after_cancel`.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -110,6 +110,12 @@ impl HoldLimits {
         let from_grant = self.answered.saturating_add(self.min_hold);
         let end = from_start.max(from_grant);
         self.min_hold_end.store(end.as_nanos(), Ordering::Release);
+    }
+
+    /// Makes a release keep the lease until `end` at least, unless `max_hold` ends first.
+    pub(crate) fn keep_until(&self, end: Moment) {
+        let end = end.min(self.max_hold_end());
+        self.min_hold_end.fetch_max(end.as_nanos(), Ordering::AcqRel);
     }
 
     /// Makes a release ignore `min_hold`.

@@ -26,8 +26,7 @@ impl Guard {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops `work`, and **releases the lock at once**, even during a commit.
-    /// A task prevents that under these conditions:
+    /// Same as [`Mutex::run`](crate::Mutex::run). A task lets the work finish under these conditions:
     ///
     /// - Timeouts are outside the task.
     /// - The program waits for the task before it calls [`Client::close`](crate::Client::close) or

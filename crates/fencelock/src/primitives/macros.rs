@@ -105,6 +105,13 @@ macro_rules! options {
             self
         }
 
+        /// Sets how long the lock stays held after its work is cancelled. See
+        /// [`Mutex::hold_after_cancel`](crate::Mutex::hold_after_cancel).
+        pub fn hold_after_cancel(mut self, span: std::time::Duration) -> Self {
+            self.base = self.base.hold_after_cancel(span);
+            self
+        }
+
         /// Sets the maximum hold time. See [`Mutex::max_hold`](crate::Mutex::max_hold).
         pub fn max_hold(mut self, max_hold: std::time::Duration) -> Self {
             self.base = self.base.max_hold(max_hold);

@@ -50,8 +50,8 @@ impl Mutex {
     ///
     /// # Cancel safety
     ///
-    /// Polling can stop at any time. Dropping the stream drops the inner stream first, then
-    /// releases the lock in the background.
+    /// Polling can stop at any time. Dropping the stream before its end drops the inner stream, and
+    /// keeps the lock for its [`hold_after_cancel`](Self::hold_after_cancel).
     ///
     /// # Examples
     ///

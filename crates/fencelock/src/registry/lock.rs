@@ -35,6 +35,7 @@ impl Shared {
                 .mutexes([name.clone()])
                 .ttl(settings.expire_after)
                 .renewal(settings.renewal)
+                .hold_after_cancel(settings.hold_after_cancel)
                 .retry(RetryStrategy::fixed(BACK_OFF));
             (Names::one(name), mutex)
         });

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::types::Renew;
+use crate::{guard::HOLD_AFTER_CANCEL, types::Renew};
 
 /// The settings that all locks of a registry share.
 ///
 /// With the `serde` feature, the settings can be read from a configuration file. The keys are
-/// `expire-after`, `expire-evict-idle` (also in camelCase or snake_case) and `renewal` (`manual` or
-/// `auto`). Write a duration as `10s`, `1m 30s`, `PT10S` or `10000` (milliseconds). Missing keys
+/// `expire-after`, `expire-evict-idle`, `hold-after-cancel` (also in camelCase or snake_case) and
+/// `renewal` (`manual` or `auto`). Write a duration as `10s`, `1m 30s`, `PT10S` or `10000` (milliseconds). Missing keys
 /// take their defaults, and unknown keys are an error.
 ///
 /// # Examples
@@ -40,6 +40,11 @@ pub struct RegistrySettings {
     /// so work that outlasts the ttl loses the lock.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "super::properties::renewal"))]
     pub renewal: Renew,
+    /// How long a lock stays held after its work is cancelled. The default is 1 s. See
+    /// [`Mutex::hold_after_cancel`](crate::Mutex::hold_after_cancel).
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "super::properties::duration"))]
+    #[cfg_attr(feature = "serde", serde(alias = "holdAfterCancel", alias = "hold_after_cancel"))]
+    pub hold_after_cancel: Duration,
 }
 
 impl RegistrySettings {
@@ -62,6 +67,12 @@ impl RegistrySettings {
     pub fn renewal(self, renewal: Renew) -> Self {
         Self { renewal, ..self }
     }
+
+    /// Sets how long a lock stays held after its work is cancelled.
+    #[must_use]
+    pub fn hold_after_cancel(self, span: Duration) -> Self {
+        Self { hold_after_cancel: span, ..self }
+    }
 }
 
 impl Default for RegistrySettings {
@@ -70,6 +81,7 @@ impl Default for RegistrySettings {
             expire_after: Duration::from_secs(60),
             expire_evict_idle: Duration::from_secs(30 * 60),
             renewal: Renew::Manual,
+            hold_after_cancel: HOLD_AFTER_CANCEL,
         }
     }
 }

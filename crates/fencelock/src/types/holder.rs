@@ -135,15 +135,16 @@ impl HolderView {
         let unshared = SharingView::default();
         let SharingView { used, limit, .. } = self.sharing.as_deref().unwrap_or(&unshared);
         let limit = limit.unwrap_or_default();
+        let renewal = if self.unattended { " and is no longer renewed automatically" } else { "" };
 
         match self.kind {
             Kind::Semaphore => {
-                format!("{used} of {limit} permits are held, most recently by {self}")
+                format!("{used} of {limit} permits are held, most recently by {self}{renewal}")
             }
             Kind::Latch => format!("{used} of {limit} steps completed"),
             Kind::Barrier => format!("fewer than {limit} parties arrived"),
             _ if self.reserved => format!("reserved for a waiter with several names: {self}"),
-            _ => format!("held by {self}"),
+            _ => format!("held by {self}{renewal}"),
         }
     }
 }

@@ -5,6 +5,7 @@
 
 mod busy_lock;
 mod claims;
+mod hold_after_cancel;
 mod late_hand_off;
 mod loss;
 #[cfg(unix)] // The testkit starts no servers on Windows.

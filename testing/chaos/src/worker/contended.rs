@@ -10,6 +10,7 @@ use rustix::process::{Signal, getpid, kill_process};
 use super::{Worker, hold::Hold, request::Request, task::Task};
 use crate::{
     history::{Event, Usage},
+    plan::Store,
     random::Random,
     target::CONTENDED,
     time::{DEFAULT_TTL, ms, now},
@@ -25,8 +26,9 @@ const WARM_UP_WAIT: Duration = ms(200);
 pub(super) async fn run_holder(worker: &Arc<Worker>, random: &mut Random) {
     let mut task = Task { worker: Arc::clone(worker), random: Random(random.next()) };
 
-    // A waiter gets a short claim until its client has subscribed, which it does during a wait.
-    while !is_subscribed(&worker.client) {
+    // A subscribed waiter begins on a whole claim. Behind PgBouncer, one polls and extends a short one.
+    let can_subscribe = worker.settings.target.store != Store::Pgbouncer;
+    while can_subscribe && !is_subscribed(&worker.client) {
         task.acquire(Request { wait: WARM_UP_WAIT, ..request() }).await;
     }
     println!("{SUBSCRIBED}");

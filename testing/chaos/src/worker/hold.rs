@@ -194,6 +194,31 @@ impl Hold {
         }
     }
 
+    /// Cancels the work while a commit is on its way. The hold lasts until that takes effect, after
+    /// `latency`, or until the lease ends.
+    pub(super) async fn cancel_commit(self, latency: Duration) {
+        let Self { worker, guard: AnyGuard::Mutex(guard), id, until, .. } = self else {
+            panic!("only a mutex is cancelled");
+        };
+
+        let mut committed_at = None;
+        let commit = |_| {
+            let at = now();
+            committed_at = Some(at + latency);
+            // If this process is killed, its hold ends here.
+            worker.recorder.record(&Event::Ended { id, at, valid: true });
+            std::future::pending::<()>()
+        };
+        let _cancelled = tokio::time::timeout(Duration::ZERO, guard.run(commit)).await;
+
+        let Some(at) = committed_at else {
+            // The lock was lost before its work began.
+            return worker.recorder.record(&Event::Ended { id, at: now(), valid: false });
+        };
+        tokio::time::sleep(latency).await;
+        worker.recorder.record(&Event::Ended { id, at: at.min(until), valid: true });
+    }
+
     /// Leaves the lease to expire, or drops a guard that has no `leak`.
     pub(super) async fn leak(self) {
         self.record_end();

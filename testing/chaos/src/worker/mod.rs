@@ -113,8 +113,14 @@ pub(crate) fn usages(client: &Client, store: Store) -> Vec<Usage> {
         (Usage::Latch, modes.latch),
         (Usage::Barrier, modes.barrier),
     ];
-    let mut usages =
-        vec![Usage::Mutex, Usage::LongHold, Usage::Set, Usage::Composite, Usage::Election];
+    let mut usages = vec![
+        Usage::Mutex,
+        Usage::LongHold,
+        Usage::Set,
+        Usage::Composite,
+        Usage::Election,
+        Usage::CancelledCommit,
+    ];
     usages.extend(optional.into_iter().filter_map(|(usage, supported)| supported.then_some(usage)));
     usages
 }
@@ -165,5 +171,8 @@ async fn run_mixed(worker: &Arc<Worker>, random: &mut Random) {
     if worker.client.capabilities().fencing {
         tasks.spawn(Task { worker: Arc::clone(worker), random: Random(random.next()) }.run_idle());
     }
+    let task = Task { worker: Arc::clone(worker), random: Random(random.next()) };
+    tasks.spawn(task.run_cancelled());
+
     tasks.join_all().await;
 }

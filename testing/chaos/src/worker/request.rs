@@ -41,6 +41,7 @@ pub(super) struct Request {
     pub(super) renewal: Renew,
     pub(super) max_hold: Option<Duration>,
     pub(super) bound: bool,
+    pub(super) releases_on_cancel: bool,
 }
 
 /// Applies the options that all builders have, although they share no trait.
@@ -49,6 +50,9 @@ macro_rules! configure {
         let mut builder = $builder.ttl($request.ttl).wait($request.wait).renewal($request.renewal);
         if let Some(max_hold) = $request.max_hold {
             builder = builder.max_hold(max_hold);
+        }
+        if $request.releases_on_cancel {
+            builder = builder.hold_after_cancel(Duration::ZERO);
         }
         if !$request.bound {
             builder = builder.bind(Binding::Unbound);
@@ -77,6 +81,7 @@ impl Request {
             renewal: Renew::Auto,
             max_hold: None,
             bound: true,
+            releases_on_cancel: false,
         }
     }
 

@@ -17,7 +17,7 @@ use crate::{
     pacing::pause,
     plan::Variant,
     random::Random,
-    target::{HOT, IDLE, LEADER, LIMIT, LOCKS, NAMES},
+    target::{CANCELLED, HOT, IDLE, LEADER, LIMIT, LOCKS, NAMES},
     time::{PATIENCE, ms, now},
 };
 
@@ -92,7 +92,7 @@ impl Task {
             match usage {
                 Usage::Latch => self.latch().await,
                 Usage::Barrier => self.barrier().await,
-                Usage::Idle => continue,
+                Usage::Idle | Usage::CancelledCommit => continue,
                 Usage::LongHold if !self.random.one_in(3) => {}
                 _ => self.hold(usage).await,
             }
@@ -110,6 +110,25 @@ impl Task {
                 hold.record_end();
             }
             pause(self.random.millis(400..1000)).await;
+        }
+    }
+
+    /// Cancels its work during the commit, usually while another client waits for the lock.
+    pub(super) async fn run_cancelled(mut self) {
+        let releases_on_cancel =
+            self.worker.settings.target.variant == Some(Variant::ReleaseOnCancel);
+        let request = Request {
+            ttl: ms(1500),
+            releases_on_cancel,
+            ..Request::new(Usage::CancelledCommit, CANCELLED)
+        };
+
+        while self.worker.is_running() {
+            self.worker.await_turn().await;
+            if let Some(hold) = self.acquire(request).await {
+                hold.cancel_commit(self.random.millis(100..600)).await;
+            }
+            pause(self.random.millis(0..2000)).await;
         }
     }
 

@@ -32,6 +32,11 @@ fn commands_that_do_not_share_a_lock_are_detected() {
 }
 
 #[test]
+fn release_during_a_cancelled_commit_is_detected() {
+    campaign("--store redis --fault disconnect --variant release-on-cancel --expect exclusion", 0);
+}
+
+#[test]
 fn updates_without_fencing_are_lost() {
     campaign("--store sentinel --fault split-brain --variant unfenced --expect lost-update", 0);
 }

@@ -103,7 +103,7 @@ fn has_setting(primitive: Primitive, setting: Setting) -> bool {
 
     match setting {
         Ttl => true,
-        ShortWait | ZeroWait | Claim | Metadata | Reporting | RequireFencing => {
+        ShortWait | ZeroWait | Claim | ReleaseOnCancel | Metadata | Reporting | RequireFencing => {
             primitive != Registry
         }
         ManualRenewal => primitive != Election,

@@ -84,6 +84,8 @@ choices! {
         MinHold,
         /// A minimum above the TTL, and above the simulated quorum's maximum TTL.
         LongMinHold,
+        /// A `hold_after_cancel` of zero.
+        ReleaseOnCancel,
         MaxHold,
         ProgressWithin,
         Unbound,

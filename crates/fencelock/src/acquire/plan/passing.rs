@@ -43,6 +43,9 @@ impl Passing {
             binding: _,
             floor: _,
 
+            // This belongs to the guard, and ends passing if it takes effect.
+            hold_after_cancel: _,
+
             // These affect only how the call is validated, waits or is reported.
             require_fencing: _,
             order: _,

@@ -97,6 +97,11 @@ impl Election {
         Self { mutex: self.mutex.claim(claim), ..self }
     }
 
+    /// Sets how long a cancelled leader keeps its successor waiting. See [`Mutex::hold_after_cancel`].
+    pub fn hold_after_cancel(self, span: Duration) -> Self {
+        Self { mutex: self.mutex.hold_after_cancel(span), ..self }
+    }
+
     /// Attaches metadata in addition to [`Election::INFO_KEY`]. See [`Mutex::metadata`].
     pub fn metadata(self, key: impl Into<String>, value: impl Into<String>) -> Self {
         Self { mutex: self.mutex.metadata(key, value), ..self }
@@ -182,8 +187,7 @@ impl Election {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops `work`, and resigns at once, in the background. As with
-    /// [`Mutex::run`], a `COMMIT` that was already sent can take effect during the next term.
+    /// Dropping the future drops `work`. The term ends after [`Election::hold_after_cancel`].
     ///
     /// # Examples
     ///

@@ -4,6 +4,7 @@ mod checks;
 mod cluster;
 mod guards;
 mod hand_off;
+mod kept;
 mod mutex;
 mod queue;
 mod quorum;

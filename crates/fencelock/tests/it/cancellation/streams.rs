@@ -16,7 +16,7 @@ use futures_util::{Stream, StreamExt as _, stream};
 
 use crate::{
     scoped::apis::{TIMEOUT, TTL},
-    support::{BlockingPair, until_blocking},
+    support::{BlockingPair, millis, until_blocking},
 };
 
 /// A stream that is not woken within this time is assumed to be blocked on another client.
@@ -96,15 +96,19 @@ fn dropped_stream_leaves_nothing() {
     let runtime = runtime.unwrap();
     let _inside = runtime.enter();
     for pair in &pairs {
-        let mutex = pair.own.as_async().mutex("job").ttl(TTL);
+        let mutex = pair.own.as_async().mutex("job").ttl(TTL).hold_after_cancel(millis(20));
         for polls in 0..MAX_POLLS {
             let what = format!("{} polls {polls}", pair.own.store_display());
             let gone = Arc::new(AtomicBool::new(false));
-            let progress = poll_then_drop(mutex.run_stream(|_held| items(&gone)), polls, |_| {});
-            assert!(
-                polls == 0 || gone.load(Ordering::SeqCst) || progress == Progress::Dropped,
-                "{what}"
-            );
+            let mut was_started = false;
+            let stream = mutex.run_stream(|_held| {
+                was_started = true;
+                items(&gone)
+            });
+
+            let progress = poll_then_drop(stream, polls, |_| {});
+
+            assert_eq!(gone.load(Ordering::SeqCst), was_started, "{what}");
             assert_free(pair, &what);
             if progress == Progress::Finished {
                 break;

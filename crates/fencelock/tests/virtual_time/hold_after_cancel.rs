@@ -1,0 +1,244 @@
+//! Cancelled work keeps its lock for a moment, and all other work releases it at once.
+
+use std::{
+    convert::Infallible,
+    future::pending,
+    ops::ControlFlow,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+
+use fencelock::{
+    Client,
+    registry::{Registry, RegistrySettings},
+    store::BoxFuture,
+    testing::TestStore,
+};
+use futures_util::{StreamExt as _, stream};
+use tokio::time::{sleep, timeout};
+
+use crate::primitives::{NAME, is_free, millis, secs, timed};
+
+const WORK: Duration = millis(100);
+
+/// A call whose work never ends.
+type Endless = fn(Client) -> BoxFuture<'static, ()>;
+
+macro_rules! endless {
+    (|$locks:ident| $call:expr) => {
+        (stringify!($call), (|$locks| Box::pin(async move { _ = $call.await })) as Endless)
+    };
+}
+
+async fn hang<H>(_held: H) {
+    pending::<()>().await;
+}
+
+/// Cancels `call` during its work, and returns for how long its lock then stays held.
+async fn held_after(call: Endless) -> Duration {
+    let store = TestStore::new();
+    let (locks, observer) = (store.client(), store.client());
+
+    timeout(WORK, call(locks.clone())).await.expect_err("the work is cancelled");
+
+    let ((), held) = timed(until_free(&observer)).await;
+    held
+}
+
+async fn until_free(observer: &Client) {
+    while !is_free(observer).await {
+        sleep(millis(10)).await;
+    }
+}
+
+#[track_caller]
+fn assert_about(found: Duration, expected: Duration, case: &str) {
+    assert!(found.abs_diff(expected) <= millis(40), "{case}: {found:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_with_one_holder_stays_held_for_a_second() {
+    let calls = [
+        endless!(|locks| locks.mutex(NAME).run(hang)),
+        endless!(|locks| locks.mutex(NAME).try_run(hang)),
+        endless!(|locks| locks.mutex(NAME).run_recoverable(hang)),
+        endless!(|locks| locks.mutex(NAME).lock().await.unwrap().run(hang)),
+        endless!(|locks| locks.mutex(NAME).run_stream(|_| stream::pending::<()>()).next()),
+        endless!(|locks| locks.mutexes([NAME, "other"]).run(hang)),
+        endless!(|locks| locks.mutexes([NAME, "other"]).across_slots().run(hang)),
+        endless!(|locks| locks
+            .all_of([locks.mutex("a").into(), locks.mutex(NAME).into()])
+            .run(hang)),
+        endless!(|locks| locks.rwlock(NAME).run_write(hang)),
+        endless!(|locks| locks.reentrant(NAME, "owner").run(hang)),
+        endless!(|locks| locks.semaphore(NAME, 1).run(hang)),
+        endless!(|locks| locks.semaphore(NAME, 3).run_many(3, hang)),
+        endless!(|locks| locks.election(NAME).lead("", |_| pending::<ControlFlow<()>>())),
+    ];
+
+    for (case, call) in calls {
+        assert_about(held_after(call).await, secs(1), case);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shared_lock_and_plain_guard_are_released_at_once() {
+    let calls = [
+        endless!(|locks| locks.rwlock(NAME).run_read(hang)),
+        endless!(|locks| locks.semaphore(NAME, 2).run(hang)),
+        endless!(|locks| async {
+            let _guard = locks.mutex(NAME).lock().await;
+            pending::<()>().await;
+        }),
+    ];
+
+    for (case, call) in calls {
+        assert_about(held_after(call).await, Duration::ZERO, case);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn setting_applies_within_the_lease_and_the_hold_limits() {
+    let cases = [
+        (0, endless!(|locks| locks.mutex(NAME).hold_after_cancel(Duration::ZERO).run(hang))),
+        (5_000, endless!(|locks| locks.mutex(NAME).hold_after_cancel(secs(5)).run(hang))),
+        (5_000, endless!(|locks| locks.rwlock(NAME).hold_after_cancel(secs(5)).run_write(hang))),
+        (500, endless!(|locks| locks.mutex(NAME).ttl(millis(600)).run(hang))),
+        (300, endless!(|locks| locks.mutex(NAME).max_hold(millis(400)).run(hang))),
+        (2_900, endless!(|locks| locks.mutex(NAME).min_hold(secs(3)).run(hang))),
+        (1_000, endless!(|locks| locks.mutex(NAME).min_hold(millis(200)).run(hang))),
+        (
+            1_900,
+            endless!(|locks| locks
+                .mutex(NAME)
+                .ttl(secs(2))
+                .hold_after_cancel(Duration::MAX)
+                .run(hang)),
+        ),
+    ];
+
+    for (expected_ms, (case, call)) in cases {
+        assert_about(held_after(call).await, millis(expected_ms), case);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn registry_has_the_default_and_the_setting() {
+    let default = RegistrySettings::default();
+
+    for (settings, expected) in [(default, 1), (default.hold_after_cancel(secs(3)), 3)] {
+        let lock = Registry::new(TestStore::new().client(), "orders", settings).obtain(NAME);
+        timeout(WORK, lock.run(hang)).await.expect_err("the work is cancelled");
+
+        let (_, waited) = timed(lock.lock()).await;
+
+        // The registry polls every 100 ms.
+        assert!((secs(expected)..secs(expected) + millis(200)).contains(&waited), "{waited:?}");
+    }
+}
+
+#[cfg(feature = "tower")]
+#[tokio::test(start_paused = true)]
+async fn dropped_response_keeps_its_lock() {
+    use tower::{Layer as _, ServiceExt as _, service_fn};
+
+    let (case, call) = endless!(|locks| {
+        let layer = fencelock::tower::LockLayer::new(locks, |_: &http::Request<()>| Some(NAME));
+        let handler = service_fn(|_| pending::<Result<(), Infallible>>());
+        layer.layer(handler).oneshot(http::Request::new(()))
+    });
+
+    assert_about(held_after(call).await, secs(1), case);
+}
+
+#[tokio::test(start_paused = true)]
+async fn finished_failed_and_panicking_work_releases_at_once() {
+    let locks = TestStore::new().client();
+    let mutex = locks.mutex(NAME);
+
+    mutex.run(|_| sleep(WORK)).await.unwrap();
+    assert!(is_free(&locks).await);
+
+    let fail = async |_| {
+        sleep(WORK).await;
+        Err::<(), _>("declined")
+    };
+    mutex.run(fail).await.unwrap().unwrap_err();
+    assert!(is_free(&locks).await);
+
+    let panic = async |_| {
+        sleep(WORK).await;
+        panic!("a bug");
+    };
+    tokio::spawn(async move { mutex.run(panic).await }).await.unwrap_err();
+    let ((), held) = timed(until_free(&locks)).await;
+    assert_about(held, Duration::ZERO, "a panic");
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_of_either_client_gets_the_lock_when_the_second_ends() {
+    for is_same_client in [false, true] {
+        let store = TestStore::new();
+        let locks = store.client();
+        let waiter = if is_same_client { locks.clone() } else { store.client() };
+        let (first, second) = (locks.mutex(NAME), waiter.mutex(NAME));
+
+        let (_, (guard, waited)) =
+            tokio::join!(biased; timeout(WORK, first.run(hang)), timed(second.lock()));
+
+        assert!(guard.unwrap().is_valid());
+        assert_about(waited, WORK + secs(1), &format!("same client: {is_same_client}"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lease_that_was_passed_on_follows_its_new_holders_setting() {
+    let locks = TestStore::new().client();
+    let first = locks.mutex(NAME).hold_after_cancel(Duration::ZERO);
+    let second = locks.mutex(NAME);
+
+    let (_, cancelled) =
+        tokio::join!(biased; first.run(|_| sleep(millis(10))), timeout(WORK, second.run(hang)));
+    cancelled.expect_err("the work is cancelled");
+
+    let ((), held) = timed(until_free(&locks)).await;
+    assert_about(held, secs(1), "the second holder");
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_error_says_that_the_lock_is_no_longer_renewed() {
+    let locks = TestStore::new().client();
+    let mutex = locks.mutex(NAME).wait(Duration::ZERO);
+    timeout(WORK, mutex.run(hang)).await.expect_err("the work is cancelled");
+    sleep(millis(400)).await;
+
+    let message = mutex.lock().await.unwrap_err().to_string();
+
+    assert!(message.contains("lease expires in 600ms and is no longer renewed"), "{message}");
+}
+
+/// Once the queue is as long as the timeout, each holder is cancelled and renews the backlog.
+#[tokio::test(start_paused = true)]
+async fn backlog_drains_although_its_callers_time_out_during_their_work() {
+    let store = TestStore::new();
+    let (locks, other) = (store.client(), store.client());
+    other.mutex(NAME).min_hold(secs(5)).run(|_| async {}).await.unwrap();
+    let served = Arc::new(AtomicU32::new(0));
+
+    for call in 0..1_000 {
+        let (mutex, served) = (locks.mutex(NAME), Arc::clone(&served));
+        tokio::spawn(async move {
+            let result = timeout(secs(2), mutex.run(|_| sleep(millis(30)))).await;
+            if call >= 800 && result.is_ok() {
+                served.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        sleep(millis(40)).await;
+    }
+    sleep(secs(3)).await;
+
+    assert_eq!(served.load(Ordering::Relaxed), 200);
+}
