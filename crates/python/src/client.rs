@@ -16,11 +16,12 @@ use pyo3::{
 use crate::{
     error,
     guard::Grant,
-    inspection,
+    inspection, interruption,
     lease::{self, Lease, Unclaimed},
     log,
     nesting::{Key, Mode, StoreId},
     operation::Operation,
+    options::OnFailure,
     password::Source,
     process::{Local, Process, locked},
     settings::Settings,
@@ -58,13 +59,13 @@ impl Session {
         key: Key,
         grant: Unclaimed,
         origin: String,
-        min_hold_on_error: bool,
+        on_failure: OnFailure,
     ) -> PyResult<Py<PyAny>> {
         let py = class.py();
-        let lease = Arc::new(Lease::new(Process::current(py), key, grant));
+        let lease = Arc::new(Lease::new(Process::current(py), key, grant, on_failure));
         lease::remember(&mut locked(&self.leases), &lease);
 
-        let guard = class.call1((Grant { lease, origin, min_hold_on_error },))?;
+        let guard = class.call1((Grant { lease, origin },))?;
         // A guard can outlive its client, and its renewals may need a new connection.
         if let Some(source) = self.password_source {
             guard.setattr("_password_source", source.object(py))?;
@@ -148,7 +149,7 @@ impl Client {
         let adopt = lease::adopt(session.client.clone(), ticket);
         Operation::new(py, adopt, move |py, adopted| {
             let grant = adopted.map_err(|failure| error::convert(py, &failure))?;
-            session.guard(kind.bind(py), key, grant, origin, true)
+            session.guard(kind.bind(py), key, grant, origin, OnFailure::DEFAULT)
         })
     }
 
@@ -204,13 +205,16 @@ impl Client {
     /// Closes the client, and returns the remaining work if this process has any.
     #[pyo3(name = "_start_close")]
     fn start_close(&self, py: Python<'_>) -> PyResult<Option<Operation>> {
+        let handled = interruption::handled_exception(py)?;
+        let is_interrupted = interruption::is_in_chain(&handled, None);
+
         let closed = locked(&self.session).take();
         let Some(session) = closed.as_ref().and_then(Local::get) else { return Ok(None) };
 
         let leases = mem::take(&mut *locked(&session.leases));
         let mut runs = Vec::new();
         for lease in leases.iter().filter_map(Weak::upgrade) {
-            if let Some(run) = lease.close() {
+            if let Some(run) = lease.close(is_interrupted) {
                 runs.push(run);
             }
         }

@@ -17,12 +17,14 @@
 mod blocks;
 mod caller;
 mod client;
+mod dropped;
 mod error;
 mod exit;
 mod gevent;
 mod guard;
 mod identity;
 mod inspection;
+mod interruption;
 mod lease;
 mod lock;
 mod log;
@@ -45,6 +47,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     package::check_interpreter(module.py())?;
 
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
+    module.add("_release_at_exit", dropped::ReleaseAtExit)?;
     module.add_class::<client::Client>()?;
     module.add_class::<guard::Guard>()?;
     module.add_class::<lock::Lock>()?;

@@ -57,7 +57,7 @@ impl Lock {
 
     /// Makes one attempt. Returns the guard, or `None` if the lock is busy.
     ///
-    /// Keep the guard: `if lock.try_acquire():` discards it, which releases the lock at once.
+    /// Keep the guard: `if lock.try_acquire():` discards it, so nothing can release the lock.
     fn try_acquire(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
         let operation = Self::start_acquire(this, true, None, None)?;
         operation.block(this.py())
@@ -87,11 +87,11 @@ impl Lock {
         Ok(guard)
     }
 
-    #[pyo3(signature = (kind, _value, _traceback, /))]
+    #[pyo3(signature = (kind, value, _traceback, /))]
     fn __exit__(
         &self,
         kind: &Bound<'_, PyAny>,
-        _value: &Bound<'_, PyAny>,
+        value: &Bound<'_, PyAny>,
         _traceback: &Bound<'_, PyAny>,
     ) -> PyResult<()> {
         let py = kind.py();
@@ -104,7 +104,7 @@ impl Lock {
         if let Some(guard) = guard
             && may_release
         {
-            guard.get().exit(py, is_failing)?;
+            guard.get().exit(kind, value)?;
         }
 
         if let Some(lost) = lost
@@ -152,7 +152,7 @@ impl Lock {
         let caller_depth = if task.is_some() { 1 } else { 0 };
         let origin = site::line(py, caller_depth)?;
         let key = key.clone();
-        let min_hold_on_error = options.min_hold_on_error;
+        let on_failure = options.on_failure();
 
         let mode = key.mode;
         let acquire = async move {
@@ -172,7 +172,7 @@ impl Lock {
         };
 
         Operation::new(py, acquire, move |py, granted| match granted {
-            Ok(grant) => session.guard(class.bind(py), key, grant, origin, min_hold_on_error),
+            Ok(grant) => session.guard(class.bind(py), key, grant, origin, on_failure),
             Err(busy) if once && busy.is_wait_expired() => Ok(py.None()),
             Err(failure) => Err(error::convert(py, &failure)),
         })

@@ -22,11 +22,25 @@ pub(crate) struct Options {
     semaphore: Option<(u32, u32)>,
     /// For a read-write lock, whether this is the read lock.
     is_reader: Option<bool>,
-    pub(crate) min_hold_on_error: bool,
+    min_hold_on_error: bool,
     floor: u64,
-    /// Missing from options that 0.1.5 pickled with protocol 0 or 1, which applies no defaults.
+    // An older pickle can lack the last fields, because protocols 0 and 1 apply no defaults.
     #[pyo3(default)]
     progress_within: Option<f64>,
+    #[pyo3(default = OnFailure::DEFAULT.hold_after_cancel.as_secs_f64())]
+    hold_after_cancel: f64,
+}
+
+/// How a lock is released if its work ends with an exception.
+#[derive(Clone, Copy)]
+pub(crate) struct OnFailure {
+    pub(crate) keeps_min_hold: bool,
+    pub(crate) hold_after_cancel: Duration,
+}
+
+impl OnFailure {
+    pub(crate) const DEFAULT: Self =
+        Self { keeps_min_hold: true, hold_after_cancel: Duration::from_secs(1) };
 }
 
 impl Options {
@@ -39,6 +53,13 @@ impl Options {
             Some(true) => Mode::Read,
             Some(false) => Mode::Write,
             None => Mode::Exclusive,
+        }
+    }
+
+    pub(crate) fn on_failure(&self) -> OnFailure {
+        OnFailure {
+            keeps_min_hold: self.min_hold_on_error,
+            hold_after_cancel: Duration::from_secs_f64(self.hold_after_cancel),
         }
     }
 

@@ -32,6 +32,8 @@ pub(crate) struct Package {
     pub(crate) checkpoint: Py<PyAny>,
     /// `sys._getframe`.
     pub(crate) get_frame: Py<PyAny>,
+    /// `sys.exc_info`.
+    pub(crate) exc_info: Py<PyAny>,
     /// `opcode.opname`.
     pub(crate) opcode_names: Vec<String>,
     /// `sys.modules`.

@@ -11,7 +11,7 @@ use fencelock::store::rt::{self, IgnorePoison};
 use pyo3::Python;
 use tokio::runtime::{Builder, Handle};
 
-use crate::{caller, exit::Exit, log::Log, operation::Notifiers, password};
+use crate::{caller, dropped::Dropped, exit::Exit, log::Log, operation::Notifiers, password};
 
 static FIRST: OnceLock<Process> = OnceLock::new();
 
@@ -22,6 +22,7 @@ pub(crate) struct Process {
     runtime: OnceLock<Handle>,
     pub(crate) log: Log,
     pub(crate) exit: Exit,
+    pub(crate) dropped: Dropped,
     pub(crate) notifiers: Notifiers,
     pub(crate) password_requests: password::Requests,
     child: OnceLock<Box<Self>>,

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextvars
-import gc
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, nullcontext, suppress
@@ -205,16 +204,6 @@ def test_async_block_ends_in_another_task(locks: Client, style: str) -> None:
 
     asyncio.run(main())
     eventually(lambda: locks.inspect("render") is None)
-
-
-def test_block_that_never_ends_is_collected_with_its_lock(locks: Client) -> None:
-    def start() -> None:
-        lock = locks.lock("a", ttl=LONG_TTL)
-        lock.__enter__()
-
-    start()
-    gc.collect()
-    eventually(lambda: locks.inspect("a") is None)
 
 
 async def start_in_task(lock: Lock, style: str) -> tuple[Guard, Callable[[], Awaitable]]:

@@ -1,7 +1,6 @@
 """Async blocks that continue after the cancellation for a lost lock."""
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from typing import Any
@@ -12,9 +11,10 @@ import redis.asyncio
 import fencelock
 from examples import example_with, replace_once
 from fencelock import Client
+from fencelock._loops import Dispatcher
 from fencelock.testing import TestStore
 from servers import redis_server
-from support import LIMIT, LONG_TTL
+from support import LIMIT, LONG_TTL, step_loop
 
 Work = Callable[[], Awaitable[None]]
 Entry = Callable[[Client, Work], Awaitable[None]]
@@ -30,9 +30,12 @@ class ManualLoop(asyncio.SelectorEventLoop):
 
     async def advance(self, seconds: float) -> None:
         arrived = self.create_future()
-        self.call_later(seconds, arrived.set_result, None)
+        timer = self.call_later(seconds, lambda: arrived.done() or arrived.set_result(None))
         self.now += seconds
-        await arrived
+        try:
+            await arrived
+        finally:
+            timer.cancel()
 
     def has_timers(self) -> bool:
         """Ignores the timer that keeps Ctrl-C working on Windows."""
@@ -74,10 +77,6 @@ async def in_dependency(locks: Client, work: Work) -> None:
 every_entry = pytest.mark.parametrize("enter", [in_lock, in_guard, in_decorator, in_dependency])
 
 
-def advice(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
-    return [record for record in caplog.records if "check()" in record.getMessage()]
-
-
 async def lose(store: TestStore) -> None:
     """Raises the cancellation for a loss."""
     assert store.lose("job")
@@ -85,40 +84,106 @@ async def lose(store: TestStore) -> None:
 
 
 @every_entry
-def test_block_that_continues_gets_one_warning_and_no_second_cancellation(
-    enter: Entry, loop: ManualLoop, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("swallows", [1, 2, 50])
+def test_block_that_continues_is_cancelled_until_it_ends(
+    enter: Entry, swallows: int, loop: ManualLoop
 ) -> None:
     store = TestStore()
-    counts = []
+    cancelled_at = []
 
     async def work() -> None:
         with suppress(asyncio.CancelledError):
             await lose(store)
-        for seconds in (4, 2, 60, 60):
-            await loop.advance(seconds)
-            counts.append(len(advice(caplog)))
+
+        while loop.now < 60:
+            try:
+                await loop.advance(1 / 16)
+            except asyncio.CancelledError:
+                cancelled_at.append(loop.now)
+                if len(cancelled_at) == swallows:
+                    raise
+
+    async def main() -> None:
+        with pytest.raises(fencelock.Lost):
+            await enter(locks, work)
+
+        # No cancellation outlives the block.
+        assert not loop.has_timers()
+        await loop.advance(60)
+
+    with store.client() as locks:
+        loop.run_until_complete(main())
+
+    assert len(cancelled_at) == swallows
+    assert 5 <= cancelled_at[0] < 5.2
+    assert cancelled_at[-1] < 9
+
+
+def test_block_that_catches_everything_does_not_spin(loop: ManualLoop) -> None:
+    store = TestStore()
+    cancellations = 0
+
+    async def work() -> None:
+        nonlocal cancellations
+        store.lose("job")
+        while not is_done.done():
+            try:
+                await asyncio.shield(is_done)
+            except asyncio.CancelledError:
+                cancellations += 1
+
+    async def main() -> None:
+        block = asyncio.create_task(in_lock(locks, work))
+        while cancellations == 0:
+            await asyncio.sleep(0)
+
+        await loop.advance(5)
+        await step_loop(200)
+        is_done.set_result(None)
+        with pytest.raises(fencelock.Lost):
+            await block
+
+    is_done = loop.create_future()
+    with store.client() as locks:
+        loop.run_until_complete(main())
+
+    assert 2 < cancellations < 20
+
+
+def test_block_is_cancelled_without_a_report_from_the_keeper(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    store = TestStore()
+
+    async def main() -> None:
+        async with await locks.lock("job", ttl=0.5).acquire_async():
+            # The loop no longer hears from any other thread.
+            monkeypatch.setattr(Dispatcher, "callbacks", property(lambda _: {}), raising=False)
+            try:
+                with store.outage():
+                    await asyncio.sleep(LIMIT)
+            finally:
+                monkeypatch.undo()
+            pytest.fail("the block was not cancelled")
 
     with store.client() as locks, pytest.raises(fencelock.Lost):
-        loop.run_until_complete(enter(locks, work))
-
-    assert counts == [0, 1, 1, 1]
-    [record] = advice(caplog)
-    assert (record.name, record.levelno) == ("fencelock", logging.WARNING)
-    assert "`job`" in record.getMessage()
+        asyncio.run(main())
 
 
 @every_entry
 @pytest.mark.parametrize("clean_up", [0, 4])
-def test_block_that_ends_in_time_leaves_no_warning_or_timer(
-    enter: Entry, clean_up: int, loop: ManualLoop, caplog: pytest.LogCaptureFixture
+def test_block_that_ends_in_time_is_cancelled_once(
+    enter: Entry, clean_up: int, loop: ManualLoop
 ) -> None:
     store = TestStore()
+    cleaned_up = []
 
     async def work() -> None:
         try:
             await lose(store)
         finally:
             await loop.advance(clean_up)
+            cleaned_up.append(True)
 
     async def main() -> None:
         with pytest.raises(fencelock.Lost):
@@ -129,12 +194,10 @@ def test_block_that_ends_in_time_leaves_no_warning_or_timer(
     with store.client() as locks:
         loop.run_until_complete(main())
 
-    assert not advice(caplog)
+    assert cleaned_up
 
 
-def test_generator_whose_task_has_ended_gets_no_warning(
-    loop: ManualLoop, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_generator_whose_task_has_ended_leaves_no_timer(loop: ManualLoop) -> None:
     store = TestStore()
 
     async def items(locks: Client) -> AsyncIterator[None]:
@@ -150,14 +213,14 @@ def test_generator_whose_task_has_ended_gets_no_warning(
         task = loop.create_task(consume(generator))
         loop.run_until_complete(asyncio.wait([task]))
         loop.run_until_complete(loop.advance(60))
+        assert not loop.has_timers()
         loop.run_until_complete(generator.aclose())
 
     assert task.cancelled()
-    assert not advice(caplog)
 
 
 @pytest.mark.parametrize(("check", "writes"), [("held.check()", 1), ("pass", 3)])
-def test_only_a_check_stops_the_guides_loop_if_redis_py_swallows_the_cancellation(
+def test_check_stops_the_guides_loop_at_once_if_redis_py_swallows_the_cancellation(
     check: str, writes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = TestStore()

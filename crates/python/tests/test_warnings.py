@@ -25,7 +25,6 @@ def test_dropped_guard_warns_at_once_with_its_line(
     assert (record.name, record.levelno) == ("fencelock", logging.WARNING)
     assert record.thread == threading.get_ident()
     assert f"acquired at {__file__}:{line}, was garbage-collected" in record.getMessage()
-    eventually(lambda: locks.inspect(name) is None)
 
 
 def test_dropped_async_guard_warns_before_the_work(
@@ -38,14 +37,6 @@ def test_dropped_async_guard_warns_before_the_work(
         return False
 
     assert asyncio.run(main())
-
-
-def test_guard_dropped_by_an_exception_keeps_the_exception(
-    locks: Client, name: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    with pytest.raises(ZeroDivisionError):
-        _ = (locks.lock(name).acquire(), 1 / 0)
-    assert "garbage-collected" in caplog.text
 
 
 @pytest.mark.parametrize("how", ["sleep", "compute", "asyncio", "fork", "gevent"])

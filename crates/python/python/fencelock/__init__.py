@@ -64,6 +64,7 @@ _native.install(
     wait_on_hub=_loops.wait_on_hub,
     checkpoint=lambda: None,
     get_frame=sys._getframe,
+    exc_info=sys.exc_info,
     opcode_names=opcode.opname,
     modules=sys.modules,
 )

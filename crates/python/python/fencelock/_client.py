@@ -26,6 +26,7 @@ class _LockOptions(TypedDict, total=False):
     wait: Duration | None
     min_hold: Duration | None
     min_hold_on_error: bool
+    hold_after_cancel: Duration
     max_hold: Duration | None
     metadata: Mapping[str, str] | None
     floor: int | None
@@ -158,6 +159,7 @@ class Client(_native.Client):
         wait: Duration | None = None,
         min_hold: Duration | None = None,
         min_hold_on_error: bool = True,
+        hold_after_cancel: Duration = 1,
         max_hold: Duration | None = None,
         progress_within: Duration | None = None,
         metadata: Mapping[str, str] | None = None,
@@ -177,8 +179,11 @@ class Client(_native.Client):
                 The maximum is 24 h. A killed holder's lock still expires with its TTL. On a quorum,
                 the time that is left at the release is limited to `max_ttl`, with a warning.
             min_hold_on_error: If `False`, a `with` block that raises an exception releases the
-                lock at once despite `min_hold`, so that a retry can run. A `Lost` that is raised
+                lock despite `min_hold`, so that a retry can run. A `Lost` that is raised
                 only on leaving the block does not count, because the work has finished.
+            hold_after_cancel: Keeps the lock for this long after its work is interrupted, as `Lock`
+                describes, but not beyond its lease or `max_hold`. Zero releases at once, which
+                suits work that only reads or is fenced.
             max_hold: Ends the lock this long after the grant, even if the holder has hung. Under
                 `Lock.run_in_thread`, this and `progress_within` count from the start of the work.
             progress_within: Renews the lock only while the holder calls `Guard.report_progress`
@@ -196,7 +201,15 @@ class Client(_native.Client):
             TypeError, ValueError: An argument is invalid. Limits are checked by the acquire.
         """
         options = _arguments.options(
-            ttl, wait, min_hold, max_hold, progress_within, metadata, min_hold_on_error, floor
+            ttl=ttl,
+            wait=wait,
+            min_hold=min_hold,
+            min_hold_on_error=min_hold_on_error,
+            hold_after_cancel=hold_after_cancel,
+            max_hold=max_hold,
+            progress_within=progress_within,
+            metadata=metadata,
+            floor=floor,
         )
         return Lock(self, name, options)
 
@@ -208,6 +221,7 @@ class Client(_native.Client):
         wait: Duration | None = None,
         min_hold: Duration | None = None,
         min_hold_on_error: bool = True,
+        hold_after_cancel: Duration = 1,
         max_hold: Duration | None = None,
         progress_within: Duration | None = None,
         metadata: Mapping[str, str] | None = None,
@@ -219,7 +233,15 @@ class Client(_native.Client):
         the names need a common hash tag. The other arguments are those of `lock`.
         """
         options = _arguments.options(
-            ttl, wait, min_hold, max_hold, progress_within, metadata, min_hold_on_error, floor
+            ttl=ttl,
+            wait=wait,
+            min_hold=min_hold,
+            min_hold_on_error=min_hold_on_error,
+            hold_after_cancel=hold_after_cancel,
+            max_hold=max_hold,
+            progress_within=progress_within,
+            metadata=metadata,
+            floor=floor,
         )
         listed = _arguments.names(names)
         return Lock(self, listed[0], options._replace(more_names=listed[1:]))
@@ -232,6 +254,7 @@ class Client(_native.Client):
         wait: Duration | None = None,
         min_hold: Duration | None = None,
         min_hold_on_error: bool = True,
+        hold_after_cancel: Duration = 1,
         max_hold: Duration | None = None,
         progress_within: Duration | None = None,
         metadata: Mapping[str, str] | None = None,
@@ -239,7 +262,15 @@ class Client(_native.Client):
     ) -> RwLock:
         """Returns a lock for many readers or one writer. The arguments are those of `lock`."""
         options = _arguments.options(
-            ttl, wait, min_hold, max_hold, progress_within, metadata, min_hold_on_error, floor
+            ttl=ttl,
+            wait=wait,
+            min_hold=min_hold,
+            min_hold_on_error=min_hold_on_error,
+            hold_after_cancel=hold_after_cancel,
+            max_hold=max_hold,
+            progress_within=progress_within,
+            metadata=metadata,
+            floor=floor,
         )
         return RwLock(self, name, options)
 
@@ -253,6 +284,7 @@ class Client(_native.Client):
         wait: Duration | None = None,
         min_hold: Duration | None = None,
         min_hold_on_error: bool = True,
+        hold_after_cancel: Duration = 1,
         max_hold: Duration | None = None,
         progress_within: Duration | None = None,
         metadata: Mapping[str, str] | None = None,
@@ -260,11 +292,18 @@ class Client(_native.Client):
         """Returns a lock on `permits` of a semaphore's `limit` permits, without acquiring it.
 
         All clients must use the same limit. Permits have no fencing token. The other arguments are
-        those of `lock`.
+        those of `lock`, but `hold_after_cancel` applies only to a holder of all the permits.
         """
         size = (_arguments.count("limit", limit), _arguments.count("permits", permits))
         options = _arguments.options(
-            ttl, wait, min_hold, max_hold, progress_within, metadata, min_hold_on_error
+            ttl=ttl,
+            wait=wait,
+            min_hold=min_hold,
+            min_hold_on_error=min_hold_on_error,
+            hold_after_cancel=hold_after_cancel,
+            max_hold=max_hold,
+            progress_within=progress_within,
+            metadata=metadata,
         )
         return Lock(self, name, options._replace(semaphore=size))
 
@@ -287,8 +326,7 @@ class Client(_native.Client):
         with `if` logs a warning.
 
         The call behaves as if its body were in `with` or `async with`. Use those directly in a
-        generator, or if the work needs its guard for the fencing token or to check for a loss. A
-        coroutine that loops needs that check, because it can swallow its cancellation.
+        generator, or if the work needs its guard for the fencing token or to check for a loss.
 
         The lock is released when the call returns, so it does not cover a task or future that is
         still running. Wait for that work inside the function. The first time that the function
@@ -320,7 +358,8 @@ class Client(_native.Client):
                 `"order:{order.id}"`, or a function that takes the call's arguments and returns the
                 name.
             if_busy: `"wait"` waits, `"raise"` raises `Busy`, and `"skip"` returns `None`. The last
-                two make one attempt unless `wait` is given. An outage is never skipped.
+                two make one attempt unless `wait` is given. An outage raises `Unavailable`, unless
+                it begins in about the last 1.5 s of a wait for a busy lock.
             options: Those of `lock`, except `progress_within`, which needs the guard.
         """
         if not isinstance(name, (str, bytes)) and not callable(name):

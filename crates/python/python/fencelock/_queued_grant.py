@@ -42,7 +42,6 @@ class QueuedGrant:
     """A guard whose hold limits have been deferred by the length of `limit`."""
 
     def __init__(self, held: Guard, limit: StartLimit | None, max_hold: float | None) -> None:
-        held._mark_unused()
         self.held = held
         self._limit = limit
         self._max_hold = max_hold

@@ -135,7 +135,7 @@ def discard_guard(locks: fencelock.Client, name: str) -> None:
     logger = logging.getLogger("fencelock")
     logger.addFilter(warnings.append)
 
-    locks.lock(name, ttl=LONG_TTL).acquire()
+    locks.lock(name, max_hold=0.5).acquire()
     gc.collect()
     logger.removeFilter(warnings.append)
 

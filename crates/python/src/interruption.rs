@@ -1,0 +1,55 @@
+//! Recognises work that was stopped from outside, and so can still have a request on its way.
+
+use pyo3::{
+    exceptions::{PyException, PyGeneratorExit, PySystemExit},
+    prelude::*,
+};
+
+use crate::{package::Package, statics::intern};
+
+/// Returns the exception that the caller is handling, as in a `finally` clause, or `None`.
+pub(crate) fn handled_exception(py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+    Package::get()?.exc_info.bind(py).call0()?.get_item(1)
+}
+
+/// Returns `true` if `error`, or any of its causes and contexts, is an interruption. The search does
+/// not pass `earlier`, an exception from before the work.
+pub(crate) fn is_in_chain(error: &Bound<'_, PyAny>, earlier: Option<&Py<PyAny>>) -> bool {
+    let py = error.py();
+    let mut pending = vec![error.clone()];
+    // A chain can form a cycle.
+    let mut seen: Vec<_> = earlier.iter().map(|earlier| earlier.bind(py).clone()).collect();
+
+    while let Some(error) = pending.pop() {
+        if error.is_none() || seen.iter().any(|other| other.is(&error)) {
+            continue;
+        }
+        if is_interruption(&error) {
+            return true;
+        }
+
+        pending.extend(error.getattr(intern!(py, "__cause__")));
+        pending.extend(error.getattr(intern!(py, "__context__")));
+        seen.push(error);
+    }
+    false
+}
+
+/// Cancellations, Ctrl-C and gevent's `Timeout` all bypass `except Exception`.
+fn is_interruption(error: &Bound<'_, PyAny>) -> bool {
+    if error.is_instance_of::<PyException>() {
+        // A task group cancels its other tasks, and leaves their cancellations out of its error.
+        return is_group(error);
+    }
+
+    !error.is_instance_of::<PySystemExit>() && !error.is_instance_of::<PyGeneratorExit>()
+}
+
+/// Compares names, because on Python 3.10 the class comes from a backport.
+fn is_group(error: &Bound<'_, PyAny>) -> bool {
+    let name = intern!(error.py(), "__name__");
+    let classes = error.get_type().mro();
+
+    let mut names = classes.iter().filter_map(|class| class.getattr(name).ok());
+    names.any(|name| name.eq("BaseExceptionGroup").unwrap_or(false))
+}
