@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Attempt, Released};
+use fencelock::Released;
 
 #[tokio::main]
 async fn main() -> Result<(), fencelock::Error> {
@@ -16,12 +16,13 @@ pub(crate) async fn example(store: &str) -> Result<(), fencelock::Error> {
     let locks = fencelock::connect(store).await?;
 
     let lock = locks.mutex("nightly-report").ttl(Duration::from_secs(10));
-    let guard = match lock.try_lock().await? {
-        Attempt::Granted(guard) => guard,
-        Attempt::Busy(busy) => {
-            println!("skipped: the lock is held by {}", busy.holder);
+    let guard = match lock.try_lock().await {
+        Ok(guard) => guard,
+        Err(error) if error.is_busy() => {
+            println!("skipped: {}", error.summary());
             return Ok(());
         }
+        Err(error) => return Err(error),
     };
 
     for page in 1..=3 {

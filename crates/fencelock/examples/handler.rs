@@ -47,7 +47,7 @@ async fn pay(State(app): State<App>, Path(id): Path<i64>) -> StatusCode {
         Ok(Ok(true)) => StatusCode::OK,
         Ok(Ok(false)) => StatusCode::CONFLICT,
         Err(error) if error.is_lost() => StatusCode::CONFLICT,
-        Err(error) if error.is_wait_expired() => StatusCode::LOCKED,
+        Err(error) if error.is_busy() => StatusCode::LOCKED,
         Err(error) if error.retry() == RetryAdvice::Later => StatusCode::SERVICE_UNAVAILABLE,
         Ok(Err(_)) | Err(_) => StatusCode::INTERNAL_SERVER_ERROR,
     }

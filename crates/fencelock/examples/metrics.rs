@@ -4,7 +4,6 @@
 //!
 //! `cargo run -p fencelock --example metrics [STORE]`
 
-use fencelock::Attempt;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 mod shown;
@@ -32,7 +31,7 @@ pub(crate) async fn example(store: &str) -> Outcome {
     }
 
     let guard = invoice(1).lock().await?;
-    let was_busy = matches!(invoice(1).try_lock().await?, Attempt::Busy(_));
+    let was_busy = invoice(1).try_lock().await.is_err_and(|error| error.is_busy());
 
     let lock = invoice(1);
     let waiter = tokio::spawn(async move { lock.lock().await });

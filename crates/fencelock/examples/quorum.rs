@@ -34,7 +34,7 @@ pub(crate) async fn example(stores: &[String]) -> Result<(), fencelock::Error> {
             let released = guard.release().await;
             println!("released: {released:?}");
         }
-        Err(error) if error.is_wait_expired() => println!("the lock is busy: {error}"),
+        Err(error) if error.is_busy() => println!("the lock is busy: {error}"),
         Err(error) if error.is_no_quorum() => println!("too few stores replied: {error}"),
         Err(error) => return Err(error),
     }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Attempt, Error};
+use fencelock::Error;
 use futures_util::{Stream, StreamExt as _, stream};
 
 #[tokio::main]
@@ -29,7 +29,7 @@ pub(crate) async fn example(store: &str) -> Result<(), Error> {
         let (row, fencing_token) = row?;
 
         // The lock stays held between items and across both sources.
-        assert!(matches!(lock.try_lock().await?, Attempt::Busy(_)));
+        assert!(lock.try_lock().await.is_err_and(|error| error.is_busy()));
 
         println!("{row}, with fencing token {fencing_token:?}");
         imported += 1;
@@ -37,7 +37,7 @@ pub(crate) async fn example(store: &str) -> Result<(), Error> {
     assert_eq!(imported, 6);
 
     // The stream has ended, so the lock is free. To release it earlier, drop the stream.
-    let guard = lock.try_lock().await?.granted().expect("it is free");
+    let guard = lock.try_lock().await?;
     guard.release().await;
 
     locks.close().await;

@@ -29,16 +29,16 @@ use crate::{
 /// let store = TestStore::new();
 /// let (first, second) = (store.client(), store.client());
 /// let guard = first.mutex("export").lock().await?;
-/// assert!(second.mutex("export").try_lock().await?.granted().is_none());
+/// assert!(second.mutex("export").try_lock().await.is_err_and(|error| error.is_busy()));
 ///
 /// store.lose("export");
 /// assert!(!guard.is_valid());
-/// assert!(second.mutex("export").try_lock().await?.granted().is_some());
+/// assert!(second.mutex("export").try_lock().await.is_ok());
 ///
 /// store.disconnect(&first);
 /// assert!(first.mutex("import").try_lock().await.is_err_and(|error| error.is_unavailable()));
 /// store.reconnect(&first);
-/// assert!(first.mutex("import").try_lock().await?.granted().is_some());
+/// assert!(first.mutex("import").try_lock().await.is_ok());
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug, Default)]

@@ -33,7 +33,7 @@ pub(crate) fn convert(py: Python<'_>, error: &Error) -> PyErr {
     let class = match error.kind() {
         ErrorKind::Config if is_store_failure(error) => "Misconfigured",
         ErrorKind::Config => return PyValueError::new_err(message),
-        ErrorKind::WaitExpired => "Busy",
+        ErrorKind::Busy | ErrorKind::WaitExpired => "Busy",
         ErrorKind::Denied => "Denied",
         ErrorKind::Unsupported => "Unsupported",
         ErrorKind::Closed => "Closed",

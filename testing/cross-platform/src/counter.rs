@@ -10,7 +10,7 @@ use std::{
     net::TcpStream,
 };
 
-use fencelock::{Attempt, Client};
+use fencelock::Client;
 
 use crate::Outcome;
 
@@ -20,17 +20,18 @@ pub(crate) async fn count(client: &Client, file: &str, barrier: &str, rounds: u3
 
     for _ in 0..rounds {
         meet(&mut barrier)?;
-        let (guard, value) = match mutex.try_lock().await? {
-            Attempt::Granted(guard) => {
+        let (guard, value) = match mutex.try_lock().await {
+            Ok(guard) => {
                 let value = read(file)?;
                 meet(&mut barrier)?;
                 (guard, value)
             }
-            Attempt::Busy(_) => {
+            Err(error) if error.is_busy() => {
                 meet(&mut barrier)?;
                 let guard = mutex.lock().await?;
                 (guard, read(file)?)
             }
+            Err(error) => return Err(error.into()),
         };
 
         fs::write(file, (value + 1).to_string())?;

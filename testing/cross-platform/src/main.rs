@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Attempt, Client};
+use fencelock::Client;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -71,11 +71,11 @@ async fn try_once() -> Outcome {
     };
 
     match client.mutex("job").try_lock().await {
-        Ok(Attempt::Granted(guard)) => {
+        Ok(guard) => {
             guard.release().await;
             println!("outcome=granted");
         }
-        Ok(Attempt::Busy(_)) => println!("outcome=busy"),
+        Err(error) if error.is_busy() => println!("outcome=busy"),
         Err(error) => println!("outcome=try_lock failed with {:?}: {error}", error.kind()),
     }
     Ok(())

@@ -42,7 +42,8 @@ impl Exit {
 /// Returns the exit code for a library error. Unlisted kinds count as internal errors.
 pub(crate) fn of_kind(kind: ErrorKind) -> Exit {
     match kind {
-        ErrorKind::WaitExpired
+        ErrorKind::Busy
+        | ErrorKind::WaitExpired
         | ErrorKind::AlreadyHeld
         | ErrorKind::ForeignValue
         | ErrorKind::QueueFull => Exit::Busy,

@@ -93,7 +93,7 @@ async fn the_released_binary_and_a_connected_client_share_new_names_needs_releas
     for number in 0..10 {
         let theirs = format!("theirs:{number}");
         assert_eq!(acquire(&theirs), 0);
-        assert!(matches!(client.mutex(&theirs).try_lock().await, Ok(fencelock::Attempt::Busy(_))));
+        assert!(client.mutex(&theirs).try_lock().await.is_err_and(|error| error.is_busy()));
 
         let ours = format!("ours:{number}");
         let guard = client.mutex(&ours).lock().await.unwrap();
@@ -101,6 +101,6 @@ async fn the_released_binary_and_a_connected_client_share_new_names_needs_releas
 
         let _ = guard.release().await;
         assert_eq!(acquire(&ours), 0);
-        assert!(matches!(client.mutex(&ours).try_lock().await, Ok(fencelock::Attempt::Busy(_))));
+        assert!(client.mutex(&ours).try_lock().await.is_err_and(|error| error.is_busy()));
     }
 }

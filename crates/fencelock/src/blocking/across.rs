@@ -26,8 +26,6 @@ blocking! {
     pub struct AcrossSlots of crate::primitives::AcrossSlots;
     grants {
         fn lock() -> AcrossGuard;
-    }
-    tries {
         fn try_lock() -> AcrossGuard;
     }
 }

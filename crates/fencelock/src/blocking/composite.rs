@@ -37,8 +37,6 @@ blocking! {
     }
     grants {
         fn lock() -> CompositeGuard;
-    }
-    tries {
         fn try_lock() -> CompositeGuard;
     }
 }

@@ -36,9 +36,9 @@ impl Mutex {
     /// let lock = locks.mutex("import");
     /// for row in lock.run_iter(|_held| ["old 1", "old 2"].into_iter().chain(["new 1"])) {
     ///     println!("{}", row?);
-    ///     assert!(lock.try_lock()?.granted().is_none());
+    ///     assert!(lock.try_lock().is_err_and(|error| error.is_busy()));
     /// }
-    /// assert!(lock.try_lock()?.granted().is_some());
+    /// assert!(lock.try_lock().is_ok());
     /// # Ok::<(), fencelock::Error>(())
     /// ```
     pub fn run_iter<F, I>(

@@ -86,5 +86,5 @@ pub use self::{
     semaphore::{Permit, PermitHeld, Semaphore},
 };
 
-/// The result of a single attempt to acquire a lock.
-pub type Attempt<G = Guard> = crate::acquire::Attempt<G>;
+/// The result of [`Mutex::try_run`] and similar methods.
+pub type Attempt<T> = crate::primitives::Attempt<T>;

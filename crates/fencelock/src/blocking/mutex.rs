@@ -32,8 +32,6 @@ blocking! {
     }
     grants {
         fn lock() -> Guard;
-    }
-    tries {
         fn try_lock() -> Guard;
     }
 }
@@ -79,8 +77,8 @@ impl Mutex {
         scope::run_under(&self.inner, || self.lock(), work)
     }
 
-    /// Runs `work` like [`Mutex::run`] if the lock is free, and skips it otherwise. **A busy lock
-    /// is `Ok` too**, so check the [`Attempt`] to learn whether `work` ran.
+    /// Runs `work` like [`Mutex::run`] if the lock is free, and skips it otherwise. The [`Attempt`]
+    /// says whether `work` ran.
     ///
     /// # Errors
     ///

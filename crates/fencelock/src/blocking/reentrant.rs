@@ -36,8 +36,6 @@ blocking! {
     }
     grants {
         fn lock() -> ReentrantGuard;
-    }
-    tries {
         fn try_lock() -> ReentrantGuard;
     }
 }

@@ -22,7 +22,7 @@ blocking! {
     /// let locks = fencelock::blocking::connect("memory:")?;
     /// let lock = locks.rwlock("catalogue");
     /// let (one, two) = (lock.read()?, lock.read()?);
-    /// assert!(lock.try_write()?.granted().is_none());
+    /// assert!(lock.try_write().is_err_and(|error| error.is_busy()));
     /// drop((one, two));
     /// let reader = lock.write()?.downgrade()?;
     /// assert_eq!(reader.release(), fencelock::Released::Held);
@@ -34,8 +34,6 @@ blocking! {
     grants {
         fn read() -> ReadGuard;
         fn write() -> WriteGuard;
-    }
-    tries {
         fn try_read() -> ReadGuard;
         fn try_write() -> WriteGuard;
     }

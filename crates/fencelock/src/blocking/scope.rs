@@ -10,8 +10,8 @@ use super::{
     AcrossGuard, AcrossHeld, CompositeGuard, CompositeHeld, Guard, Held, in_child::InChild as _,
 };
 use crate::{
-    acquire::Attempt,
     guard::{ScopedLock, scope},
+    primitives::Attempt,
     primitives::RunSpan,
     types::Error,
 };
@@ -63,16 +63,16 @@ pub(super) fn run_in<G: Scope, T>(
 /// Works like [`run_under`], but skips `work` if the single attempt finds the lock busy.
 pub(super) fn try_run_under<G: Scope, T>(
     mutex: &crate::primitives::Mutex,
-    attempt: impl FnOnce() -> Result<Attempt<G>, Error>,
+    attempt: impl FnOnce() -> Result<G, Error>,
     work: impl FnOnce(G::Held) -> T,
 ) -> Result<Attempt<T>, Error> {
     let running = RunSpan::begin(mutex);
-    let result = running.span().around(|| match attempt()? {
-        Attempt::Granted(guard) => {
+    let result = running.span().around(|| match attempt() {
+        Ok(guard) => {
             running.granted(guard.own_fence());
             run(guard, work).map(Attempt::Granted)
         }
-        Attempt::Busy(busy) => Ok(Attempt::Busy(busy)),
+        Err(error) => Attempt::refused(error),
     });
     running.tried(result)
 }

@@ -7,7 +7,10 @@ use super::{
     scope::{self, impl_scope},
     wrap::blocking,
 };
-use crate::{acquire::Attempt, primitives::LimitChange, types::Error};
+use crate::{
+    primitives::{Attempt, LimitChange},
+    types::Error,
+};
 
 blocking! {
     /// A counting semaphore. The blocking version of [`fencelock::Semaphore`](crate::Semaphore).
@@ -18,7 +21,7 @@ blocking! {
     /// let locks = fencelock::blocking::connect("memory:")?;
     /// let gpus = locks.semaphore("gpu", 4);
     /// let three = gpus.acquire_many(3)?;
-    /// assert!(gpus.try_acquire_many(2)?.granted().is_none());
+    /// assert!(gpus.try_acquire_many(2).is_err_and(|error| error.is_busy()));
     /// assert_eq!(gpus.run(|held| held.permits() + three.permits())?, 4);
     /// # Ok::<(), fencelock::Error>(())
     /// ```
@@ -34,8 +37,6 @@ blocking! {
     grants {
         fn acquire() -> Permit;
         fn acquire_many(permits: u32) -> Permit;
-    }
-    tries {
         fn try_acquire() -> Permit;
         fn try_acquire_many(permits: u32) -> Permit;
     }
@@ -79,8 +80,8 @@ impl Semaphore {
         scope::run_under(&mutex, || self.acquire_many(permits), work)
     }
 
-    /// Runs `work` like [`Semaphore::run`] if a permit is free, and skips it otherwise. **A busy
-    /// semaphore is `Ok` too**, so check the [`Attempt`] to learn whether `work` ran.
+    /// Runs `work` like [`Semaphore::run`] if a permit is free, and skips it otherwise. The
+    /// [`Attempt`] says whether `work` ran.
     ///
     /// # Errors
     ///
@@ -90,7 +91,7 @@ impl Semaphore {
     }
 
     /// Runs `work` like [`Semaphore::run_many`] if the permits are free, and skips it otherwise.
-    /// **A busy semaphore is `Ok` too**, so check the [`Attempt`] to learn whether `work` ran.
+    /// The [`Attempt`] says whether `work` ran.
     ///
     /// # Errors
     ///

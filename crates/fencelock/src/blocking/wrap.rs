@@ -10,7 +10,7 @@
 //! | `calls` | Methods with no I/O and no result |
 //! | `waits` | `async fn(&self)` |
 //! | `within` | The same with a timeout: `fn lost_within of lost -> ..` |
-//! | `grants`, `tries` | Methods that return a guard, which is wrapped in turn |
+//! | `grants` | Methods that return a guard, which is wrapped in turn |
 //! | `ends` | `async fn(self)` |
 //!
 //! Common methods are in `common.rs`. A guard that supports scoped work needs `impl_scope!`
@@ -57,7 +57,6 @@ macro_rules! methods {
         $(waits { $(fn $wait:ident($($wait_arg:ident: $wait_type:ty),*) -> $wait_out:ty;)* })?
         $(within { $(fn $within:ident of $watched:ident -> $within_out:ty;)* })?
         $(grants { $(fn $grant:ident($($grant_arg:ident: $grant_type:ty),*) -> $grant_out:ident;)* })?
-        $(tries { $(fn $try:ident($($try_arg:ident: $try_type:ty),*) -> $try_out:ident;)* })?
         $(ends { $(fn $end:ident() -> $end_out:ty;)* })?
     ) => {
         impl $name {
@@ -116,28 +115,6 @@ macro_rules! methods {
                     granted
                         .unwrap_or_else($crate::blocking::in_child::InChild::in_child)
                         .map(|inner| $grant_out::of(inner, &self.driver))
-                }
-            )*)?
-
-            $($(
-                #[doc = concat!("Blocking version of [`crate::", stringify!($name), "::", stringify!($try),
-                    "`].")]
-                /// **A busy lock is `Ok` too**, so match on the [`Attempt`](crate::Attempt) before you
-                /// start the work.
-                ///
-                /// # Errors
-                #[doc = concat!("Same as [`crate::", stringify!($name), "::", stringify!($try), "`].")]
-                pub fn $try(
-                    &self,
-                    $($try_arg: $try_type),*
-                ) -> Result<$crate::acquire::Attempt<$try_out>, $crate::types::Error> {
-                    let answer = self.driver.wait(self.inner.$try($($try_arg),*));
-                    match answer.unwrap_or_else($crate::blocking::in_child::InChild::in_child)? {
-                        $crate::acquire::Attempt::Granted(inner) => {
-                            Ok($crate::acquire::Attempt::Granted($try_out::of(inner, &self.driver)))
-                        }
-                        $crate::acquire::Attempt::Busy(busy) => Ok($crate::acquire::Attempt::Busy(busy)),
-                    }
                 }
             )*)?
 

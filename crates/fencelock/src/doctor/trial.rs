@@ -70,9 +70,11 @@ async fn lock(client: &Client, name: &LockName, ttl: Duration) -> Result<Check, 
         mutex = client.semaphore(name, 1).permits(1).ttl(ttl);
     }
 
-    let guard = match mutex.try_lock().await.map(|attempt| attempt.granted()) {
-        Ok(Some(guard)) => guard,
-        Ok(None) => return Ok(Check::unknown(NAME, format!("{name} is in use"), "try again")),
+    let guard = match mutex.try_lock().await {
+        Ok(guard) => guard,
+        Err(error) if error.is_busy() => {
+            return Ok(Check::unknown(NAME, format!("{name} is in use"), "try again"));
+        }
         Err(error) => {
             let check = Check::fail(NAME, format!("acquire failed: {error}"), REPAIR);
             return match error.kind() {

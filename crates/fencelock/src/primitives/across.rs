@@ -23,7 +23,6 @@ use super::{
     sequence::{end_of, lock_all, try_lock_all},
 };
 use crate::{
-    acquire::Attempt,
     engine::Context,
     guard::{Guard, GuardSet, scope},
     types::{Error, ErrorKind},
@@ -86,7 +85,7 @@ impl AcrossSlots {
     /// # let locks = fencelock::connect("memory:").await?;
     /// let accounts = locks.mutexes(["account:1", "account:2"]).across_slots();
     /// let guard = accounts.lock().await?;
-    /// assert!(accounts.try_lock().await?.granted().is_none());
+    /// assert!(accounts.try_lock().await.is_err_and(|error| error.is_busy()));
     /// guard.release().await;
     /// # Ok(()) }
     /// ```
@@ -97,8 +96,7 @@ impl AcrossSlots {
         self.joined(taken, end).await
     }
 
-    /// Makes one attempt to acquire all names. **A busy lock is `Ok` too**, so match on the
-    /// [`Attempt`] before you start the work.
+    /// Makes one attempt to acquire all names.
     ///
     /// # Errors
     ///
@@ -107,14 +105,10 @@ impl AcrossSlots {
     /// # Cancel safety
     ///
     /// Same as [`AcrossSlots::lock`].
-    pub async fn try_lock(&self) -> Result<Attempt<AcrossGuard>, Error> {
-        match self.with_parts(try_lock_all).await? {
-            // `START` disables retries when writing back the fencing token.
-            Attempt::Granted(taken) => {
-                self.joined(taken, Moment::START).await.map(Attempt::Granted)
-            }
-            Attempt::Busy(busy) => Ok(Attempt::Busy(busy)),
-        }
+    pub async fn try_lock(&self) -> Result<AcrossGuard, Error> {
+        let taken = self.with_parts(try_lock_all).await?;
+        // `START` disables retries when writing back the fencing token.
+        self.joined(taken, Moment::START).await
     }
 
     /// Acquires all names, runs `work` and releases them.

@@ -10,7 +10,6 @@ use super::{
     stream::streams,
 };
 use crate::{
-    acquire::Attempt,
     guard::{Guard, Held},
     types::{Error, Inspection},
 };
@@ -45,7 +44,8 @@ use crate::{
 /// let inner = order.lock().await?;
 /// assert_eq!(inner.fencing_token(), outer.fencing_token());
 /// assert_eq!(order.hold_count().await?, 2);
-/// assert!(locks.reentrant("order:42", "job-8").try_lock().await?.granted().is_none());
+/// let other = locks.reentrant("order:42", "job-8");
+/// assert!(other.try_lock().await.is_err_and(|error| error.is_busy()));
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(example()).unwrap();
 /// ```
@@ -96,12 +96,11 @@ impl Reentrant {
         self.mutex().lock().await.map(ReentrantGuard::new)
     }
 
-    /// Makes one attempt to add a hold. **A busy lock is `Ok` too**, so match on the [`Attempt`]
-    /// before you start the work.
+    /// Makes one attempt to add a hold.
     ///
     /// # Errors
     ///
-    /// Same as [`Reentrant::lock`], except that a busy lock returns [`Attempt::Busy`]. Returns
+    /// Same as [`Reentrant::lock`], except that a busy lock returns `Busy`. Returns
     /// `QueueFull` if the owner has the maximum number of holds.
     ///
     /// # Cancel safety
@@ -115,13 +114,13 @@ impl Reentrant {
     /// # async fn main() -> Result<(), fencelock::Error> {
     /// # let locks = fencelock::connect("memory:").await?;
     /// let _guard = locks.reentrant("order:42", "job-7").lock().await?;
-    /// assert!(locks.reentrant("order:42", "job-7").try_lock().await?.granted().is_some());
-    /// assert!(locks.reentrant("order:42", "job-8").try_lock().await?.granted().is_none());
+    /// assert!(locks.reentrant("order:42", "job-7").try_lock().await.is_ok());
+    /// let other = locks.reentrant("order:42", "job-8");
+    /// assert!(other.try_lock().await.is_err_and(|error| error.is_busy()));
     /// # Ok(()) }
     /// ```
-    pub async fn try_lock(&self) -> Result<Attempt<ReentrantGuard>, Error> {
-        let attempt = self.mutex().try_lock().await?;
-        Ok(attempt.map(ReentrantGuard::new))
+    pub async fn try_lock(&self) -> Result<ReentrantGuard, Error> {
+        self.mutex().try_lock().await.map(ReentrantGuard::new)
     }
 
     /// Joins the store's wait queue. See [`Mutex::enqueue`].

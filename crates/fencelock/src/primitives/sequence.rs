@@ -4,7 +4,6 @@ use fencelock_core::Moment;
 
 use super::Mutex;
 use crate::{
-    acquire::Attempt,
     engine::WaitingCall,
     guard::GuardSet,
     types::{Error, Wait},
@@ -69,17 +68,18 @@ pub(super) fn end_of(start: Moment, wait: Option<Wait>) -> Moment {
 }
 
 /// Makes one attempt to acquire each part.
-pub(super) async fn try_lock_all(parts: Vec<Mutex>) -> Result<Attempt<GuardSet>, Error> {
+pub(super) async fn try_lock_all(parts: Vec<Mutex>) -> Result<GuardSet, Error> {
     let mut taken = GuardSet::default();
     for mut part in parts {
         part.options.is_part = true;
-        match part.try_lock().await? {
-            Attempt::Granted(guard) => taken.push(guard),
-            Attempt::Busy(busy) => {
+        match part.try_lock().await {
+            Ok(guard) => taken.push(guard),
+            Err(error) if error.is_busy() => {
                 taken.roll_back(Moment::NEVER).await;
-                return Ok(Attempt::Busy(busy));
+                return Err(error);
             }
+            Err(error) => return Err(error),
         }
     }
-    Ok(Attempt::Granted(taken))
+    Ok(taken)
 }

@@ -2,14 +2,46 @@
 
 use super::{Mutex, run_span::RunSpan};
 use crate::{
-    acquire::Attempt,
     guard::{Held, scope},
-    types::Error,
+    types::{BusyView, Error},
 };
 
+/// The result of [`Mutex::try_run`] and similar methods, which skip their work if the lock is busy.
+///
+/// A failure is never reported as a busy lock.
+///
+/// This enum is deliberately exhaustive: callers must handle every outcome.
+#[derive(Debug)]
+#[must_use]
+#[allow(clippy::large_enum_variant)] // Callers match on it immediately.
+pub enum Attempt<T> {
+    /// The work finished under the lock, with this output.
+    Granted(T),
+    /// Another holder has the lock, so the work was not called.
+    Busy(BusyView),
+}
+
+impl<T> Attempt<T> {
+    /// Returns the work's output, or `None` if the lock was busy.
+    pub fn granted(self) -> Option<T> {
+        match self {
+            Self::Granted(output) => Some(output),
+            Self::Busy(_) => None,
+        }
+    }
+
+    /// Converts the error of a single attempt. A failure stays an error.
+    pub(crate) fn refused(error: Error) -> Result<Self, Error> {
+        match error.busy() {
+            Some(busy) => Ok(Self::Busy(busy.clone())),
+            None => Err(error),
+        }
+    }
+}
+
 impl Mutex {
-    /// Runs `work` under the lock if the lock is free, and skips it otherwise. **A busy lock is
-    /// `Ok` too**, so check the [`Attempt`] to learn whether `work` ran.
+    /// Runs `work` under the lock if the lock is free, and skips it otherwise. The [`Attempt`]
+    /// says whether `work` ran.
     ///
     /// This makes one attempt, like [`Mutex::try_lock`], and then continues like [`Mutex::run`].
     /// Use it for a job that is scheduled on several machines. Set [`min_hold`](Mutex::min_hold)
@@ -66,9 +98,9 @@ impl Mutex {
     {
         let running = RunSpan::begin(self);
         let lock_and_work = async {
-            let guard = match self.try_lock().await? {
-                Attempt::Granted(guard) => guard,
-                Attempt::Busy(busy) => return Ok(Attempt::Busy(busy)),
+            let guard = match self.try_lock().await {
+                Ok(guard) => guard,
+                Err(error) => return Attempt::refused(error),
             };
             running.granted(guard.own_fence());
             scope::run(guard, work).await.map(Attempt::Granted)

@@ -9,7 +9,6 @@ use super::{
     queue::{BACK_OFF, Place, Queue},
 };
 use crate::{
-    acquire::Attempt,
     client::Client,
     engine::ExpectedTimeout,
     guard::{Held, scope},
@@ -83,8 +82,7 @@ impl RegistryLock {
         self.shared.checked().map(|(names, _)| names.first())
     }
 
-    /// Tries to acquire the lock once, without waiting. **A busy lock is `Ok` too**, so match on
-    /// the [`Attempt`] before you start the work.
+    /// Tries to acquire the lock once, without waiting.
     ///
     /// # Errors
     /// See [`Mutex::try_lock`].
@@ -92,15 +90,10 @@ impl RegistryLock {
     /// # Cancel safety
     /// See [`Mutex::try_lock`].
     #[doc(alias = "acquireOnce")]
-    pub async fn try_lock(&self) -> Result<Attempt<RegistryGuard>, Error> {
+    pub async fn try_lock(&self) -> Result<RegistryGuard, Error> {
         let (_, mutex) = self.shared.checked()?;
-        match mutex.try_lock().await? {
-            Attempt::Granted(guard) => {
-                let guard = RegistryGuard::new(guard, None, &self.shared);
-                Ok(Attempt::Granted(guard))
-            }
-            Attempt::Busy(busy) => Ok(Attempt::Busy(busy)),
-        }
+        let guard = mutex.try_lock().await?;
+        Ok(RegistryGuard::new(guard, None, &self.shared))
     }
 
     /// Acquires the lock, polling every 100 ms for up to [`RegistrySettings::expire_after`].
@@ -117,7 +110,7 @@ impl RegistryLock {
     /// # async fn main() -> Result<(), fencelock::Error> {
     /// let order = fencelock::connect("memory:").await?.registry("orders").obtain("42");
     /// let guard = order.lock().await?;
-    /// assert!(order.try_lock().await?.granted().is_none());
+    /// assert!(order.try_lock().await.is_err_and(|error| error.is_busy()));
     /// guard.release().await;
     /// # Ok(()) }
     /// ```

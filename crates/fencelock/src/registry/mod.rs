@@ -56,7 +56,7 @@ use crate::client::Client;
 /// let lock = orders.obtain("42");
 /// assert_eq!(lock.run(|_held| async { "done" }).await?, "done");
 /// let guard = lock.lock_within(Duration::from_secs(1)).await?;
-/// assert!(orders.obtain("42").try_lock().await?.granted().is_none());
+/// assert!(orders.obtain("42").try_lock().await.is_err_and(|error| error.is_busy()));
 /// assert_eq!(guard.release().await, fencelock::Released::Held);
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(example()).unwrap();

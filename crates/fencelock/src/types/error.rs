@@ -1,20 +1,20 @@
 //! The crate's error type.
 //!
-//! A message names the lock, the store, the failure and a remedy; `source()` returns the cause. A
-//! busy lock is not an error unless a wait limit expires.
+//! A message names the lock, the store, the failure and a remedy; `source()` returns the cause.
 
 use std::{error, fmt, sync::Arc, time::Duration};
 
 use fencelock_core::{ForeignKind, LockName, LossReason, Mode, Names};
 use fencelock_store::{Outcome, StoreError, StoreErrorKind};
 
-use super::HolderView;
+use super::{BusyView, HolderView};
 
 /// The category of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The wait limit expired while another holder had the lock.
+    /// The wait limit expired while another holder had the lock. [`Error::is_busy`] covers this
+    /// kind and [`Busy`](Self::Busy).
     WaitExpired,
     /// The lock was lost, or the token does not hold it.
     Lost,
@@ -60,6 +60,9 @@ pub enum ErrorKind {
     Closed,
     /// The store sent an invalid reply, or a thread could not be started.
     Internal,
+    /// A single attempt, such as [`try_lock`](crate::Mutex::try_lock), found that another holder
+    /// has the lock.
+    Busy,
 }
 
 /// Whether a failed call is worth retrying. Returned by [`Error::retry`].
@@ -94,7 +97,7 @@ struct Inner {
     names: Option<Names>,
     store: Option<Arc<str>>,
     loss: Option<LossReason>,
-    holder: Option<HolderView>,
+    busy: Option<BusyView>,
     stored_limit: Option<u32>,
     source: Option<Arc<StoreError>>,
 }
@@ -108,7 +111,7 @@ impl Error {
             names: None,
             store: None,
             loss: None,
-            holder: None,
+            busy: None,
             stored_limit: None,
             source: None,
         }))
@@ -268,8 +271,8 @@ impl Error {
         self
     }
 
-    pub(crate) fn with_holder(mut self, holder: HolderView) -> Self {
-        self.0.holder = Some(holder);
+    pub(crate) fn with_busy(mut self, busy: BusyView) -> Self {
+        self.0.busy = Some(busy);
         self
     }
 
@@ -283,7 +286,8 @@ impl Error {
     #[must_use]
     pub fn retry(&self) -> RetryAdvice {
         match self.0.kind {
-            ErrorKind::WaitExpired
+            ErrorKind::Busy
+            | ErrorKind::WaitExpired
             | ErrorKind::Unavailable
             | ErrorKind::NoQuorum
             | ErrorKind::Full
@@ -326,10 +330,18 @@ impl Error {
         self.0.loss
     }
 
-    /// Returns the holder of the lock at the time the wait expired.
+    /// Returns which name was [busy](Self::is_busy), and its holder.
+    ///
+    /// This is always set for [`ErrorKind::Busy`]. A wait can expire before it learns the holder.
+    #[must_use]
+    pub fn busy(&self) -> Option<&BusyView> {
+        self.0.busy.as_ref()
+    }
+
+    /// Returns the holder of a [busy](Self::busy) lock.
     #[must_use]
     pub fn holder(&self) -> Option<&HolderView> {
-        self.0.holder.as_ref()
+        self.busy().map(|busy| &busy.holder)
     }
 
     /// Returns the stored limit of a semaphore, latch or barrier, if the call failed because it
@@ -375,6 +387,15 @@ impl Error {
 
     pub(crate) fn store_error(&self) -> Option<&StoreError> {
         self.0.source.as_deref()
+    }
+
+    /// Returns `true` if the lock was not granted because another holder has it, whether the call
+    /// made a single attempt or its wait limit expired.
+    ///
+    /// A failure, such as an unreachable store, is never busy.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        matches!(self.kind(), ErrorKind::Busy | ErrorKind::WaitExpired)
     }
 
     /// Returns `true` if the wait limit expired while the lock was busy.
@@ -443,6 +464,7 @@ impl fmt::Display for Error {
 /// Returns the default remedy to append to a message of this kind.
 fn hint(kind: ErrorKind) -> Option<&'static str> {
     match kind {
+        ErrorKind::Busy => Some("retry later, or wait for the lock"),
         ErrorKind::WaitExpired => Some("wait longer, or use `inspect` to see the holder"),
         ErrorKind::Lost => Some("stop the protected work and acquire the lock again"),
         ErrorKind::AlreadyHeld => Some("reuse the guard instead of locking again"),

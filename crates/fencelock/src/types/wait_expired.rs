@@ -1,4 +1,4 @@
-//! Words the error of a wait that ended while its lock was busy.
+//! Words the error of a single attempt or a wait that ended while its lock was busy.
 
 use std::time::Duration;
 
@@ -35,6 +35,11 @@ impl BusyView {
 }
 
 impl Error {
+    /// Builds the `Busy` error of a single attempt for `names` names.
+    pub(crate) fn found_busy(names: usize, view: BusyView) -> Self {
+        Self::new(ErrorKind::Busy, view.situation(names)).with_busy(view)
+    }
+
     /// Builds the `WaitExpired` error of a waiter for `names` names.
     pub(crate) fn wait_expired(names: usize, waited: Duration, obstacle: Obstacle) -> Self {
         let what = format!("not granted within {}", rounded(waited));
@@ -54,7 +59,7 @@ impl Error {
         if age > STALE_AFTER {
             why += &format!(" (last confirmed {} ago)", rounded(age));
         }
-        expired(&format!(": {why}")).with_holder(view.holder)
+        expired(&format!(": {why}")).with_busy(*view)
     }
 
     /// Advises a waiter that was granted its lock several times, but could not use it.

@@ -10,7 +10,7 @@ use std::{
 };
 
 use fencelock::{
-    Attempt, Client, ErrorKind, FencingToken, Released, admin::Inspection, error::RetryAdvice,
+    Client, ErrorKind, FencingToken, Released, admin::Inspection, error::RetryAdvice,
     sync::AcrossGuard,
 };
 use fencelock_testkit::RedisCluster;
@@ -85,7 +85,7 @@ async fn busy_member_leaves_nothing_behind_needs_extended() {
     for busy in NAMES {
         let holder = locks.mutex(busy).lock().await.unwrap();
         let set = locks.mutexes(NAMES).across_slots();
-        assert!(matches!(set.try_lock().await.unwrap(), Attempt::Busy(_)));
+        assert!(set.try_lock().await.unwrap_err().is_busy());
         let set = locks.mutexes(NAMES).wait(Duration::from_secs(1)).across_slots();
         let error = set.lock().await.unwrap_err();
         assert!(error.is_wait_expired(), "{error}");
@@ -176,6 +176,6 @@ async fn across_slots_works_at_once_on_a_sharded_endpoint() {
     let _guard =
         locks.mutexes(["a", "b"]).across_slots().lock().await.expect("the lock is granted");
     for name in ["a", "b"] {
-        assert!(locks.mutex(name).try_lock().await.expect("the store replies").granted().is_none());
+        assert!(locks.mutex(name).try_lock().await.unwrap_err().is_busy());
     }
 }

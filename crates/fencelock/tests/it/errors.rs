@@ -6,7 +6,7 @@ use std::{
 };
 
 use fencelock::{
-    Attempt, Client, ErrorKind, FencingToken, Wait,
+    Client, ErrorKind, FencingToken, Wait,
     admin::{ForeignKind, Inspection},
     config::{Renew, RetryStrategy},
     error::RetryAdvice,
@@ -347,9 +347,8 @@ async fn exhausted_retry_strategy_ends_the_wait() {
 async fn busy_result_describes_the_holder() {
     let sim = Simulation::new();
     let guard = take(sim.client.mutexes(["a", "b"])).await;
-    let Ok(Attempt::Busy(busy)) = sim.client.mutexes(["c", "b"]).try_lock().await else {
-        panic!("the lock is held");
-    };
+    let error = sim.client.mutexes(["c", "b"]).try_lock().await.unwrap_err();
+    let busy = error.busy().expect("the lock is held");
     assert_eq!(busy.name, name("b"));
     assert_eq!(busy.holder.fencing_token, guard.fencing_token());
     assert_eq!(busy.holder.token_hash, None, "a contender does not learn the token hash");

@@ -35,7 +35,7 @@ async fn early_release_keeps_the_lock_until_min_hold() {
         assert!(is_unattended(&sim, "job"), "the lease is unattended");
         assert_eq!(sim.keeper_counts(), (0, 0));
         sim.clock.advance(secs(9) - millis(1));
-        assert!(sim.client.mutex("job").try_lock().await.unwrap().granted().is_none());
+        assert!(sim.client.mutex("job").try_lock().await.unwrap_err().is_busy());
         sim.clock.advance(millis(1));
         take(sim.mutex("job")).await.release().await;
     }
@@ -383,7 +383,7 @@ async fn invalid_limits_are_rejected_before_any_request() {
     }
     assert_eq!(sim.faulty.calls(Operation::Acquire), 0);
     let both = job().max_hold(secs(2)).min_hold(secs(2));
-    assert!(both.try_lock().await.unwrap().granted().is_some());
+    drop(both.try_lock().await.expect("the lock is free"));
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Tests a Redis URL that has a user but no password, which `redis-cli` reads as a password, and
 //! other valid URLs with a misplaced password.
 
-use fencelock::{Attempt, Client, ErrorKind, config::RestartGuard};
+use fencelock::{Client, ErrorKind, config::RestartGuard};
 use fencelock_testkit::RedisServer;
 
 const SECRET: &str = "madeUpSecret";
@@ -104,13 +104,13 @@ async fn it_identifies_the_store_for_nesting() {
 
     let nested = job.run(|_held| async {
         let error = same.mutex("job").try_lock().await.unwrap_err();
-        let attempt = other.mutex("job").try_lock().await.unwrap();
+        let attempt = other.mutex("job").try_lock().await.unwrap_err();
         (error, attempt)
     });
     let (error, attempt) = nested.await.unwrap();
 
     assert_eq!(error.kind(), ErrorKind::AlreadyHeld, "{error}");
-    assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
+    assert!(attempt.is_busy(), "{attempt:?}");
 }
 
 #[test]

@@ -60,7 +60,7 @@ async fn validity_starts_at_the_request_and_a_late_grant_is_rejected() {
     until("the store grants the lock", || sim.is_held("job")).await;
     sim.clock.advance(millis(800));
     sim.faulty.resume();
-    let guard = attempt.await.unwrap().unwrap().granted().unwrap();
+    let guard = attempt.await.unwrap().unwrap();
     assert!(guard.validity_left() < millis(190), "{guard:?}");
     assert!(guard.validity_left() < sim.ttl_left("job"));
 }

@@ -6,6 +6,7 @@
 
 mod blocking;
 mod bounds;
+mod busy;
 mod cancellation;
 mod chosen_tokens;
 mod cluster;

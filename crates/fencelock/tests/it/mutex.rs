@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use fencelock::{Attempt, Client, ErrorKind, Released, config::Renew};
+use fencelock::{Client, ErrorKind, Released, config::Renew};
 
 use crate::support::{
     SHORT_TTL, TIMEOUT, TestStore, background_runtime, is_free, millis, take, until_free, within,
@@ -23,8 +23,8 @@ async fn lock_is_renewed_past_its_ttl_and_released() {
             within(guard.deadline_changed(seen)).await;
             assert!(guard.is_valid(), "{what}: {guard:?}");
         }
-        let busy = client.mutex(name).try_lock().await.unwrap();
-        assert!(matches!(busy, Attempt::Busy(_)), "{what}");
+        let error = client.mutex(name).try_lock().await.unwrap_err();
+        assert!(error.is_busy(), "{what}: {error}");
         assert_eq!(guard.fencing_token().is_some(), client.capabilities().fencing, "{what}");
         assert_eq!(guard.release().await, Released::Held, "{what}");
         assert!(is_free(client, name).await, "{what}");

@@ -22,7 +22,7 @@ async fn late_release_leaves_the_next_holder_alone() {
         }
         assert_eq!((sim.holder_token("job"), sim.ttl_left("job")), (token, left));
         assert!(next.is_valid());
-        assert!(sim.mutex("job").try_lock().await.unwrap().granted().is_none());
+        assert!(sim.mutex("job").try_lock().await.unwrap_err().is_busy());
     }
 }
 

@@ -22,7 +22,7 @@ async fn handed_over<G>(
 
 async fn mutex(one: &Client, two: &Client) {
     let first = take(one.mutex("mutex").metadata("run", "1")).await;
-    assert!(two.mutex("mutex").try_lock().await.unwrap().granted().is_none());
+    assert!(two.mutex("mutex").try_lock().await.unwrap_err().is_busy());
     first.renew(LONG_TIMEOUT).await.unwrap();
     let fencing_token = first.fencing_token();
     let second = handed_over(one, "mutex", two.mutex("mutex").lock(), first.release()).await;
@@ -33,7 +33,7 @@ async fn mutex(one: &Client, two: &Client) {
 async fn set(one: &Client, two: &Client) {
     let part = take(one.mutex("set:b")).await;
     let both = two.mutexes(["set:a", "set:b"]);
-    assert!(both.try_lock().await.unwrap().granted().is_none());
+    assert!(both.try_lock().await.unwrap_err().is_busy());
     assert!(is_free(one, "set:a").await, "a set is all or nothing");
     let (guard, _) = tokio::join!(within(both.lock()), part.release());
     assert_eq!(one.list("set:").await.unwrap().len(), 2);
@@ -45,16 +45,16 @@ async fn read_write(one: &Client, two: &Client) {
     let (first, second) = (one_lock.read().await.unwrap(), two_lock.read().await.unwrap());
     assert_eq!(second.release().await, Released::Held);
     let writer = handed_over(one, "rw", two_lock.write(), first.release()).await;
-    assert!(one_lock.try_read().await.unwrap().granted().is_none());
+    assert!(one_lock.try_read().await.unwrap_err().is_busy());
     let _reader = writer.downgrade().await.unwrap();
-    assert!(one_lock.try_read().await.unwrap().granted().is_some());
+    drop(one_lock.try_read().await.expect("the lock is free"));
 }
 
 async fn semaphore(one: &Client, two: &Client) {
     let permits = one.semaphore("pool", 3).acquire_many(2).await.unwrap();
     let pool = two.semaphore("pool", 3);
     let _last = pool.acquire().await.unwrap();
-    assert!(pool.try_acquire().await.unwrap().granted().is_none());
+    assert!(pool.try_acquire().await.unwrap_err().is_busy());
     assert_eq!(
         handed_over(one, "pool", pool.acquire_many(2), permits.release()).await.permits(),
         2

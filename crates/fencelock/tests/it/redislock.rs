@@ -14,6 +14,8 @@ use fencelock_testkit::RedisServer;
 use futures_util::future::join_all;
 use redis::Value;
 
+use crate::support::unless_busy;
+
 #[allow(dead_code)] // Its `main` is not called.
 #[path = "../../examples/redislock.rs"]
 mod example;
@@ -63,7 +65,7 @@ impl Fixture {
 }
 
 pub(crate) async fn try_take(mutex: Mutex) -> Option<Guard> {
-    mutex.try_lock().await.unwrap().granted()
+    unless_busy(mutex.try_lock().await)
 }
 
 pub(crate) async fn assert_ttl(guard: &Guard, ttl: Duration) {

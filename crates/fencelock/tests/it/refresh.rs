@@ -61,7 +61,7 @@ async fn delayed_retake_does_not_displace_a_later_one() {
     }
     let later = take(worker.clone()).await;
     sim.faulty.resume();
-    assert!(delayed.await.unwrap().granted().is_none());
+    assert!(delayed.await.unwrap_err().is_busy());
     assert!(later.is_owned().await.unwrap());
 }
 

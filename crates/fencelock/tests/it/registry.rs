@@ -13,7 +13,7 @@ use fencelock_testkit::RedisServer;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::support::tolerant_builder;
+use crate::support::{tolerant_builder, unless_busy};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -173,7 +173,7 @@ async fn expiry_is_reported_to_release_and_to_work() {
 async fn stream_releases_the_lock_when_it_ends_or_fails() {
     for registry in Registries::new().all {
         let lock = registry.obtain("stream");
-        let is_free = || async { lock.try_lock().await.unwrap().granted().is_some() };
+        let is_free = || async { unless_busy(lock.try_lock().await).is_some() };
         let mut items = lock.run_stream(|_held| stream::iter([1, 2]));
         assert_eq!(items.next().await.unwrap().unwrap(), 1);
         assert!(!is_free().await, "{registry:?}");

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use fencelock::{
-    Attempt, Client, Error, ErrorKind, Released,
+    Client, Error, ErrorKind, Released,
     admin::{IfUsed, Initialised, Inspection},
     config::{ClientBuilder, RestartGuard},
 };
@@ -93,9 +93,7 @@ async fn renewal_above_the_guards_limit_fails_and_keeps_the_lease() {
     let error = locks.mutex("k").ttl(Duration::from_secs(11)).try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
     let short = locks.mutex("k").ttl(Duration::from_secs(10));
-    let Attempt::Granted(guard) = short.try_lock().await.unwrap() else {
-        panic!("the lock is free")
-    };
+    let guard = short.try_lock().await.expect("the lock is free");
     assert!(within(guard.renew(Duration::from_secs(11))).await.is_err());
     assert!(guard.is_valid());
     within(guard.renew(Duration::from_secs(10)))
@@ -157,18 +155,16 @@ async fn restarted_node_cannot_grant_a_held_lock_again() {
     servers[1].restart();
     for guard in [RestartGuard::Uptime(MINUTE), RestartGuard::Strict(MINUTE)] {
         let second = quorum_builder(&servers).restart_guard(guard).build().unwrap();
-        let attempt = second.mutex("k").try_lock().await;
-        let is_refused = match &attempt {
-            Ok(attempt) => matches!(attempt, Attempt::Busy(_)),
-            Err(error) => error.to_string().contains("restart"),
-        };
-        assert!(is_refused, "{guard:?}: {attempt:?}");
+        let error = second.mutex("k").try_lock().await.unwrap_err();
+        let is_refused = error.is_busy() || error.to_string().contains("restart");
+        assert!(is_refused, "{guard:?}: {error:?}");
     }
     assert!(held.is_valid());
     // Without the guard there are two holders, which shows that the guard refused above.
     let open = quorum_builder(&servers).restart_guard(RestartGuard::Off).build().unwrap();
     let attempt = open.mutex("k").try_lock().await;
-    assert!(matches!(attempt, Ok(Attempt::Granted(_))) && held.is_valid(), "{attempt:?}");
+    assert!(attempt.is_ok(), "{attempt:?}");
+    assert!(held.is_valid());
 }
 
 #[tokio::test]

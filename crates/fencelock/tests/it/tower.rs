@@ -19,7 +19,7 @@ use fencelock::{
 use http::{Request, StatusCode};
 use tower::{Layer, Service, ServiceExt, service_fn};
 
-use crate::support::poll_once;
+use crate::support::{poll_once, unless_busy};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -37,8 +37,7 @@ fn request(path: &str) -> Request<()> {
 }
 
 async fn is_free(locks: &Client, name: &str) -> bool {
-    let attempt = locks.mutex(name).try_lock().await.unwrap();
-    attempt.granted().is_some()
+    unless_busy(locks.mutex(name).try_lock().await).is_some()
 }
 
 #[tokio::test]

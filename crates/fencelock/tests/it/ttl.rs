@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Attempt, Client, Released, config::Drift, testing::Operation};
+use fencelock::{Client, Released, config::Drift, testing::Operation};
 
 use crate::support::{Simulation, millis, secs, take, until};
 
@@ -70,7 +70,7 @@ async fn extreme_waits_do_not_overflow() {
     sim.hold_as_other("job");
     let mutex = sim.mutex("job").wait(Duration::ZERO);
     assert!(mutex.lock().await.unwrap_err().is_wait_expired(), "a wait of zero makes one attempt");
-    assert!(matches!(sim.mutex("job").try_lock().await, Ok(Attempt::Busy(_))));
+    assert!(sim.mutex("job").try_lock().await.unwrap_err().is_busy());
 }
 
 #[tokio::test]

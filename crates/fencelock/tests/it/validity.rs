@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Attempt, Client, ErrorKind, Released, config::Renew};
+use fencelock::{Client, ErrorKind, Released, config::Renew};
 use fencelock_testkit::RedisServer;
 
 const TTL: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ async fn forced_release_frees_a_lock_that_a_clock_step_left_stuck() {
     let _ticket = guard.detach().await.unwrap();
     server.clock().step_back(HOUR);
     server.clock().advance(TTL * 2);
-    assert!(matches!(mutex.try_lock().await.unwrap(), Attempt::Busy(_)));
+    assert!(mutex.try_lock().await.unwrap_err().is_busy());
     assert!(client.danger().force_release("k").await.unwrap().is_some());
     assert!(mutex.lock().await.unwrap().fencing_token() > before);
 }

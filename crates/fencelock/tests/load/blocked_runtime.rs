@@ -33,7 +33,7 @@ async fn first_call_makes_one_real_attempt() {
     std::thread::sleep(Duration::from_millis(2_200));
     let (guards, tried) = tokio::join!(futures_util::future::join_all(calls), trying);
     guards.into_iter().collect::<Result<Vec<_>, _>>().unwrap();
-    assert!(tried.unwrap().granted().is_some());
+    assert!(tried.is_ok(), "{tried:?}");
 }
 
 #[tokio::test]

@@ -51,7 +51,7 @@ impl BlockingPair {
     /// Acquires a free lock with the other client.
     pub(crate) fn taken_by_other(&self, name: &str) -> blocking::Guard {
         let attempt = on_another_thread(|| self.other.mutex(name).ttl(secs(60)).try_lock());
-        attempt.expect("the store replies").granted().expect("the lock is free")
+        attempt.expect("the lock is free")
     }
 }
 

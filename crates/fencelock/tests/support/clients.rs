@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fencelock::{
-    Attempt, Client, Guard, LockName, Mutex, admin::Inspection, config::ClientBuilder,
+    Client, Error, ErrorKind, Guard, LockName, Mutex, admin::Inspection, config::ClientBuilder,
 };
 
 use crate::support::{TIMEOUT, millis, until_async};
@@ -39,10 +39,25 @@ pub(crate) async fn connect_and_load_scripts(client: &Client) {
 
 /// Acquires a lock that must be free.
 pub(crate) async fn take(mutex: Mutex) -> Guard {
-    match mutex.try_lock().await.expect("the store replies") {
-        Attempt::Granted(guard) => guard,
-        Attempt::Busy(busy) => panic!("expected a free lock: {busy:?}"),
+    mutex.try_lock().await.expect("the lock is free")
+}
+
+/// Returns the guard of a single attempt, or `None` if the lock was busy. Panics on a failure.
+#[track_caller]
+pub(crate) fn unless_busy<G>(attempt: Result<G, Error>) -> Option<G> {
+    match attempt {
+        Ok(guard) => Some(guard),
+        Err(error) if error.kind() == ErrorKind::Busy => None,
+        Err(error) => panic!("the attempt failed: {error:?}"),
     }
+}
+
+/// Returns the error of a call that must fail. Panics if the lock was granted or busy.
+#[track_caller]
+pub(crate) fn failure_of<G>(attempt: Result<G, Error>) -> Error {
+    let Err(error) = attempt else { panic!("the lock was granted") };
+    assert!(!error.is_busy(), "{error}");
+    error
 }
 
 pub(crate) async fn is_free(client: &Client, name: &str) -> bool {

@@ -44,7 +44,7 @@ async fn each_acquire_is_counted_once_by_outcome() {
     let mutex = || sim.mutex("outcomes").class("outcomes").ttl(secs(60));
     let guard = take(mutex()).await;
     assert_eq!(acquired("outcomes", "granted"), 1.0);
-    assert!(mutex().try_lock().await.unwrap().granted().is_none());
+    assert!(mutex().try_lock().await.unwrap_err().is_busy());
     assert_eq!(acquired("outcomes", "busy"), 1.0);
     let error = mutex().wait(fencelock::Wait::Never).lock().await.unwrap_err();
     assert!(error.is_wait_expired(), "{error}");
@@ -57,7 +57,7 @@ async fn each_acquire_is_counted_once_by_outcome() {
     until("the queue entry is removed", || sim.waiting("outcomes") == 0).await;
     guard.release().await;
     sim.faulty.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Full));
-    assert!(mutex().try_lock().await.is_err());
+    assert!(!mutex().try_lock().await.unwrap_err().is_busy());
     assert_eq!(acquired("outcomes", "unavailable"), 1.0);
     sim.faulty.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Denied));
     assert!(mutex().lock().await.is_err());
@@ -232,7 +232,7 @@ async fn panicking_recorder_does_not_affect_locks() {
     let _broken = metrics::set_default_local_recorder(&Broken);
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("broken").ttl(secs(60))).await;
-    assert!(sim.mutex("broken").try_lock().await.unwrap().granted().is_none());
+    assert!(sim.mutex("broken").try_lock().await.unwrap_err().is_busy());
     assert!(poll_once(sim.mutex("broken").wait(millis(5)).lock()).is_none());
     until("the queue entry is removed", || sim.waiting("broken") == 0).await;
     assert_eq!(guard.release().await, fencelock::Released::Held);

@@ -5,7 +5,7 @@ use fencelock_testkit::RedisServer;
 
 use crate::{
     capture::{install, text},
-    support::{SHORT_TTL, secs, until},
+    support::{SHORT_TTL, failure_of, secs, until},
 };
 
 const PASSWORD: &str = "o9f2-not-to-be-seen-4411";
@@ -22,7 +22,7 @@ async fn output_contains_no_password_or_token() {
 
     let guard = locks.mutex("secret:job").ttl(secs(10)).lock().await.unwrap();
     tokens.push(guard.token());
-    assert!(locks.mutex("secret:job").try_lock().await.unwrap().granted().is_none());
+    assert!(locks.mutex("secret:job").try_lock().await.unwrap_err().is_busy());
     let others = locks.mutex("secret:job").wait(secs(60));
     let waiter = tokio::spawn(async move { others.lock().await });
     guard.renew(secs(20)).await.unwrap();
@@ -46,7 +46,7 @@ async fn output_contains_no_password_or_token() {
 
     let wrong = server.url().replace(PASSWORD, "Wrong-but-also-secret-5150");
     let stranger = Client::builder(wrong).build().unwrap();
-    stranger.mutex("secret:job").try_lock().await.unwrap_err();
+    failure_of(stranger.mutex("secret:job").try_lock().await);
     let guard = locks.mutex("secret:gone").ttl(SHORT_TTL).lock().await.unwrap();
     tokens.push(guard.token());
     server.kill();

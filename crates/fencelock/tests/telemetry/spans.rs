@@ -7,7 +7,7 @@ use fencelock::{
 
 use crate::{
     capture::{ClosedSpan, install, spans_of},
-    support::{Simulation, poll_once, secs, take, until},
+    support::{Simulation, failure_of, poll_once, secs, take, until},
 };
 
 fn only(lock: &str, name: &str) -> ClosedSpan {
@@ -40,14 +40,14 @@ async fn failed_acquire_records_its_outcome_and_no_token() {
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("span:held").ttl(secs(60))).await;
     let others = || sim.mutex("span:held").ttl(secs(60));
-    others().try_lock().await.unwrap().granted().ok_or(()).unwrap_err();
+    assert!(others().try_lock().await.unwrap_err().is_busy());
     others().wait(fencelock::Wait::Never).lock().await.unwrap_err();
     {
         let waits = others();
         assert!(poll_once(waits.lock()).is_none());
     }
     sim.faulty.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Full));
-    others().try_lock().await.unwrap_err();
+    failure_of(others().try_lock().await);
     let spans = spans_of("span:held");
     let outcomes: Vec<&str> = spans.iter().map(|span| field(span, "outcome")).collect();
     assert_eq!(outcomes, ["granted", "busy", "expired", "dropped", "unavailable"]);

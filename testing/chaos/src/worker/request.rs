@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fencelock::{
-    Attempt, Client, Error,
+    Client, Error,
     config::{Binding, Renew, RetryStrategy},
     sync::Part,
 };
@@ -101,10 +101,12 @@ impl Request {
                 let builder = $builder;
                 if !self.wait.is_zero() {
                     AnyGuard::$variant(builder.$wait($($count)?).await?)
-                } else if let Attempt::Granted(guard) = builder.$try($($count)?).await? {
-                    AnyGuard::$variant(guard)
                 } else {
-                    return Ok(None);
+                    match builder.$try($($count)?).await {
+                        Ok(guard) => AnyGuard::$variant(guard),
+                        Err(error) if error.is_busy() => return Ok(None),
+                        Err(error) => return Err(error),
+                    }
                 }
             }};
         }

@@ -2,7 +2,7 @@
 
 use std::{ops::ControlFlow, pin::pin};
 
-use fencelock::{Error, election::Leading, sync::Queued};
+use fencelock::{Error, ErrorKind, election::Leading, sync::Queued};
 use futures_util::{Stream, StreamExt as _, future::LocalBoxFuture, stream::once};
 use tokio::time::{sleep, timeout};
 
@@ -46,20 +46,23 @@ impl Lock {
     }
 
     async fn try_lock(&self) -> Result<Option<Handle>, Error> {
-        let guard = match self {
-            Self::Mutex(lock) => lock.try_lock().await?.granted().map(Handle::Mutex),
-            Self::Across(lock) => lock.try_lock().await?.granted().map(Handle::Across),
-            Self::AllOf(lock) => lock.try_lock().await?.granted().map(Handle::AllOf),
-            Self::Read(lock) => lock.try_read().await?.granted().map(Handle::Read),
-            Self::Write(lock) => lock.try_write().await?.granted().map(Handle::Write),
-            Self::Permits(lock, count) => {
-                lock.try_acquire_many(*count).await?.granted().map(Handle::Permit)
-            }
-            Self::Reentrant(lock) => lock.try_lock().await?.granted().map(Handle::Reentrant),
-            Self::Registry(lock) => lock.try_lock().await?.granted().map(Handle::Registry),
+        let attempt = match self {
+            Self::Mutex(lock) => lock.try_lock().await.map(Handle::Mutex),
+            Self::Across(lock) => lock.try_lock().await.map(Handle::Across),
+            Self::AllOf(lock) => lock.try_lock().await.map(Handle::AllOf),
+            Self::Read(lock) => lock.try_read().await.map(Handle::Read),
+            Self::Write(lock) => lock.try_write().await.map(Handle::Write),
+            Self::Permits(lock, count) => lock.try_acquire_many(*count).await.map(Handle::Permit),
+            Self::Reentrant(lock) => lock.try_lock().await.map(Handle::Reentrant),
+            Self::Registry(lock) => lock.try_lock().await.map(Handle::Registry),
             Self::Election(_) => unreachable!("an election has no `try_lock`"),
         };
-        Ok(guard)
+
+        match attempt {
+            Ok(guard) => Ok(Some(guard)),
+            Err(error) if error.kind() == ErrorKind::Busy => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     pub(crate) async fn enqueue(&self, entry: Entry) -> Result<Option<Handle>, Error> {

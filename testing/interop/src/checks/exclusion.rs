@@ -34,7 +34,7 @@ pub(super) fn they_hold(fixture: &Fixture) {
         answer => assert_eq!(answer, Reply::Unsupported),
     }
     assert!(driver.ask("release").is_done());
-    let guard = fixture.mutex("theirs", LONG).try_lock().expect("the server replies").granted();
+    let guard = fixture.mutex("theirs", LONG).try_lock();
     assert_eq!(guard.expect("it was released").release(), Released::Held);
 }
 

@@ -69,7 +69,7 @@ fn go_adopts_a_fencelock_lease_needs_go() {
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
     let _ = done(&mut theirs, "extend 60000");
     let _ = done(&mut theirs, "release");
-    assert!(fixture.mutex("n", TTL).try_lock().expect("the server replies").granted().is_some());
+    drop(fixture.mutex("n", TTL).try_lock().expect("the lock is free"));
 }
 
 #[test]
@@ -80,23 +80,13 @@ fn key_sets_are_atomic_for_both_needs_go() {
     let set = || fixture.locks().mutexes(["a", "b"]).ttl(TTL);
     let _ = done(&mut theirs, &format!("acquire b,c {LEASE} 0"));
     let _ = fixture.refused("c");
-    assert!(set().try_lock().expect("the server replies").granted().is_none());
-    let a = fixture
-        .mutex("a", TTL)
-        .try_lock()
-        .expect("the server replies")
-        .granted()
-        .expect("it is free");
+    assert!(set().try_lock().is_err_and(|error| error.is_busy()));
+    let a = fixture.mutex("a", TTL).try_lock().expect("it is free");
     assert_eq!(a.release(), Released::Held);
     let _ = done(&mut theirs, "release");
     let guard = set().lock().expect("all are free");
     assert!(matches!(theirs.ask(&format!("acquire b,c {LEASE} 0")), Reply::Busy));
-    let c = fixture
-        .mutex("c", TTL)
-        .try_lock()
-        .expect("the server replies")
-        .granted()
-        .expect("it is free");
+    let c = fixture.mutex("c", TTL).try_lock().expect("it is free");
     assert_eq!((c.release(), guard.release()), (Released::Held, Released::Held));
     let _ = done(&mut theirs, &format!("acquire b,c {LEASE} 0"));
 }
@@ -113,8 +103,8 @@ fn chosen_token_retakes_a_go_lock_needs_go() {
     for (names, token) in [("n", "w"), ("a,b", &"long".repeat(256))] {
         done(&mut go, &format!("with {token} go"));
         done(&mut go, &format!("acquire {names} 3600000 0"));
-        let take = |token| worker(&fixture, names, token).try_lock().expect("a reply").granted();
-        assert!(take("other").is_none());
+        let take = |token| worker(&fixture, names, token).try_lock();
+        assert!(take("other").is_err_and(|error| error.is_busy()));
         let guard = take(token).expect("the token matches");
         for late in ["ttl", "extend 60000", "release"] {
             assert_eq!(go.ask(late), Reply::Expired, "{late}");

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Attempt, Released, admin::Inspection};
+use fencelock::{Released, admin::Inspection};
 use fencelock_interop::{
     driver::{Driver, Reply},
     fixture::Fixture,
@@ -29,12 +29,13 @@ fn done(driver: &mut Driver, command: &str) -> String {
 }
 
 fn is_free(fixture: &Fixture, name: &str) -> bool {
-    match fixture.mutex(name, Duration::from_secs(60)).try_lock().expect("the server answers") {
-        Attempt::Granted(guard) => {
+    match fixture.mutex(name, Duration::from_secs(60)).try_lock() {
+        Ok(guard) => {
             assert_eq!(guard.release(), Released::Held);
             true
         }
-        Attempt::Busy(_) => false,
+        Err(error) if error.is_busy() => false,
+        Err(error) => panic!("the attempt failed: {error}"),
     }
 }
 
@@ -129,7 +130,7 @@ fn assert_permits_are_shared(peer: &'static Peer) {
     // The first client sets the number of permits.
     let ours = permits.acquire().expect("two are free");
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
-    assert!(permits.try_acquire().expect("the server answers").granted().is_none());
+    assert!(permits.try_acquire().is_err_and(|error| error.is_busy()));
     std::thread::scope(|scope| {
         let waiter = scope.spawn(|| permits.acquire().expect("one becomes free"));
         eventually(Duration::from_secs(60), "the Fencelock waiter is subscribed", || {
@@ -160,7 +161,7 @@ fn multi_lock_is_atomic_for_both_needs_redisson() {
     let set = || fixture.locks().mutexes(["a", "b"]).ttl(Duration::from_secs(60));
     let _ = done(&mut theirs, &format!("acquire b,c {LEASE} 0"));
     let _ = fixture.refused("c");
-    assert!(set().try_lock().expect("the server replies").granted().is_none());
+    assert!(set().try_lock().is_err_and(|error| error.is_busy()));
     assert!(is_free(&fixture, "a"), "a refused set holds no keys");
     let _ = done(&mut theirs, "release");
 
@@ -268,16 +269,13 @@ fn java_reader_release_keeps_the_rust_reader_needs_redisson() {
     let _ = done(&mut theirs, "as read");
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
     let guard = lock.read().expect("the peer also holds a read lock");
-    assert!(lock.try_write().expect("the server answers").granted().is_none());
+    assert!(lock.try_write().is_err_and(|error| error.is_busy()));
     let _ = done(&mut theirs, "release");
     let answer = others.ask(&format!("acquire n {LEASE} 0"));
     assert!(matches!(answer, Reply::Busy), "we read: {answer:?}");
     assert_eq!(guard.release(), Released::Held);
     let _ = done(&mut others, &format!("acquire n {LEASE} 0"));
-    assert!(
-        lock.try_read().expect("the server answers").granted().is_none(),
-        "the peer holds the write lock"
-    );
+    assert!(lock.try_read().is_err_and(|error| error.is_busy()), "the peer holds the write lock");
     let _ = done(&mut others, "release");
-    assert!(lock.try_read().expect("the server answers").granted().is_some());
+    drop(lock.try_read().expect("the lock is free"));
 }

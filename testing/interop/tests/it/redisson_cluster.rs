@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fencelock::{Attempt, Client, Released, blocking, config::Renew};
+use fencelock::{Client, Released, blocking, config::Renew};
 use fencelock_interop::{
     driver::{Driver, Reply},
     peers::{PEERS, Peer},
@@ -94,10 +94,8 @@ fn libraries_exclude_and_wake_on_every_primary_needs_redisson() {
     let (mut theirs, mut others) = (fixture.driver(), fixture.driver());
     for name in NAMES {
         let _ = done(&mut theirs, &acquire(name, Duration::ZERO));
-        let Attempt::Busy(busy) = fixture.mutex(name).try_lock().expect("the server replies")
-        else {
-            panic!("they hold {name}")
-        };
+        let error = fixture.mutex(name).try_lock().expect_err("they hold the lock");
+        let busy = error.busy().expect("the lock is busy");
         let left = busy.holder.remaining.expect("it ends");
         assert!(left <= LONG && left > LONG / 2, "{name}: {left:?}");
         let ours = std::thread::scope(|scope| {
@@ -120,7 +118,7 @@ fn libraries_exclude_and_wake_on_every_primary_needs_redisson() {
         let answer = others.answer();
         assert!(answer.is_done(), "{name}: {answer:?}");
         let _ = done(&mut others, "release");
-        let free = fixture.mutex(name).try_lock().expect("the server replies").granted();
+        let free = fixture.mutex(name).try_lock();
         assert_eq!(free.expect("the lock is free").release(), Released::Held);
     }
 }

@@ -90,7 +90,7 @@ impl Quorum {
         self.java(TRY_LOCK);
         let lock = self.rust.reentrant("n", "job");
         for _ in 0..2 {
-            assert!(lock.try_lock().expect("a reply").granted().is_none());
+            assert!(lock.try_lock().is_err_and(|error| error.is_busy()));
             self.java("release");
         }
         assert_eq!(lock.wait(TIMEOUT).lock().expect("a grant").release(), Released::Held);
@@ -124,7 +124,7 @@ impl Quorum {
     fn a_majority_is_enough_for_both(&mut self) {
         self.servers[2].cli(&["HSET", "n", "stale:1", "1"]);
         self.java(TRY_LOCK);
-        assert!(self.rust.mutex("n").try_lock().expect("a reply").granted().is_none());
+        assert!(self.rust.mutex("n").try_lock().is_err_and(|error| error.is_busy()));
         self.java("release");
         self.servers[2].kill();
         let _guard = self.rust.mutex("n").wait(TIMEOUT).lock().expect("a grant");

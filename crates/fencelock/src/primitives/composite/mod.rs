@@ -19,7 +19,6 @@ pub use self::{
     part::{HeldPart, Part},
 };
 use crate::{
-    acquire::Attempt,
     guard::scope,
     primitives::{
         Mutex,
@@ -124,12 +123,11 @@ impl Composite {
         CompositeGuard::of(taken)
     }
 
-    /// Makes one attempt to acquire each part. If any is busy, the others are released. **A busy
-    /// lock is `Ok` too**, so match on the [`Attempt`] before you start the work.
+    /// Makes one attempt to acquire each part. If any is busy, the others are released.
     ///
     /// # Errors
     ///
-    /// Same as [`Composite::lock`], except that a busy part returns [`Attempt::Busy`].
+    /// Same as [`Composite::lock`], except that a busy part returns `Busy`.
     ///
     /// # Cancel safety
     ///
@@ -143,15 +141,13 @@ impl Composite {
     /// # let locks = fencelock::connect("memory:").await?;
     /// let both = locks.all_of([locks.mutex("a").into(), locks.mutex("b").into()]);
     /// let _b = locks.mutex("b").lock().await?;
-    /// assert!(both.try_lock().await?.granted().is_none());
+    /// assert!(both.try_lock().await.is_err_and(|error| error.is_busy()));
     /// # Ok(()) }
     /// ```
-    pub async fn try_lock(&self) -> Result<Attempt<CompositeGuard>, Error> {
+    pub async fn try_lock(&self) -> Result<CompositeGuard, Error> {
         let mutexes = self.mutexes()?;
-        match try_lock_all(mutexes).await? {
-            Attempt::Granted(taken) => CompositeGuard::of(taken).map(Attempt::Granted),
-            Attempt::Busy(busy) => Ok(Attempt::Busy(busy)),
-        }
+        let taken = try_lock_all(mutexes).await?;
+        CompositeGuard::of(taken)
     }
 
     /// Acquires all parts, runs `work` and releases them. See [`Mutex::run`].

@@ -16,7 +16,6 @@ use fencelock_core::Mode;
 
 pub use self::guards::{ReadGuard, ReadHeld, WriteGuard};
 use crate::{
-    acquire::Attempt,
     guard::Held,
     primitives::{Mutex, Queued, macros::options, stream::streams},
     types::Error,
@@ -41,7 +40,7 @@ use crate::{
 /// let locks = fencelock::connect("memory:").await?;
 /// let lock = locks.rwlock("catalogue");
 /// let (one, two) = (lock.read().await?, lock.read().await?);
-/// assert!(lock.try_write().await?.granted().is_none());
+/// assert!(lock.try_write().await.is_err_and(|error| error.is_busy()));
 /// drop((one, two));
 /// let writer = lock.write().await?;
 /// let reader = writer.downgrade().await?;
@@ -76,7 +75,7 @@ impl RwLock {
     /// let locks = fencelock::connect("memory:").await?;
     /// let job = locks.mutex("job").metadata("team", "ops");
     /// let reader = RwLock::from_mutex(job.clone()).read().await?;
-    /// assert!(job.try_lock().await?.granted().is_none());
+    /// assert!(job.try_lock().await.is_err_and(|error| error.is_busy()));
     /// # drop(reader); Ok(()) }
     /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(example()).unwrap();
     /// ```
@@ -114,14 +113,13 @@ impl RwLock {
         self.reader().lock().await.map(ReadGuard::new)
     }
 
-    /// Makes one attempt to acquire a read lock. **A busy lock is `Ok` too**, so match on the
-    /// [`Attempt`] before you start the work.
+    /// Makes one attempt to acquire a read lock.
     ///
     /// The lock is busy if a writer holds it or is waiting.
     ///
     /// # Errors
     ///
-    /// Same as [`RwLock::read`], except that a busy lock returns [`Attempt::Busy`]. Returns
+    /// Same as [`RwLock::read`], except that a busy lock returns `Busy`. Returns
     /// `QueueFull` at the maximum number of readers.
     ///
     /// # Cancel safety
@@ -136,12 +134,11 @@ impl RwLock {
     /// # let locks = fencelock::connect("memory:").await?;
     /// let prices = locks.rwlock("prices");
     /// let _writer = prices.write().await?;
-    /// assert!(prices.try_read().await?.granted().is_none());
+    /// assert!(prices.try_read().await.is_err_and(|error| error.is_busy()));
     /// # Ok(()) }
     /// ```
-    pub async fn try_read(&self) -> Result<Attempt<ReadGuard>, Error> {
-        let attempt = self.reader().try_lock().await?;
-        Ok(attempt.map(ReadGuard::new))
+    pub async fn try_read(&self) -> Result<ReadGuard, Error> {
+        self.reader().try_lock().await.map(ReadGuard::new)
     }
 
     /// Acquires the exclusive write lock, waiting for all readers and writers.
@@ -170,12 +167,11 @@ impl RwLock {
         self.writer().lock().await.map(WriteGuard::new)
     }
 
-    /// Makes one attempt to acquire the write lock. **A busy lock is `Ok` too**, so match on the
-    /// [`Attempt`] before you start the work.
+    /// Makes one attempt to acquire the write lock.
     ///
     /// # Errors
     ///
-    /// Same as [`RwLock::write`], except that a busy lock returns [`Attempt::Busy`].
+    /// Same as [`RwLock::write`], except that a busy lock returns `Busy`.
     ///
     /// # Cancel safety
     ///
@@ -189,12 +185,11 @@ impl RwLock {
     /// # let locks = fencelock::connect("memory:").await?;
     /// let prices = locks.rwlock("prices");
     /// let _reader = prices.read().await?;
-    /// assert!(prices.try_write().await?.granted().is_none());
+    /// assert!(prices.try_write().await.is_err_and(|error| error.is_busy()));
     /// # Ok(()) }
     /// ```
-    pub async fn try_write(&self) -> Result<Attempt<WriteGuard>, Error> {
-        let attempt = self.writer().try_lock().await?;
-        Ok(attempt.map(WriteGuard::new))
+    pub async fn try_write(&self) -> Result<WriteGuard, Error> {
+        self.writer().try_lock().await.map(WriteGuard::new)
     }
 
     /// Joins the store's wait queue as a reader. See [`Mutex::enqueue`].

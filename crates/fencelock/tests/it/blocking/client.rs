@@ -9,7 +9,7 @@ use std::{
 };
 
 use fencelock::{
-    Attempt, Client, Error, ErrorKind, LossReason, Released,
+    Client, Error, ErrorKind, LossReason, Released,
     admin::{Inspection, Revoked},
     blocking,
     config::Renew,
@@ -41,9 +41,8 @@ fn every_operation_works_without_a_runtime() {
         assert!(guard.is_valid() && guard.name().to_string() == "job");
         guard.renew(TTL * 2).unwrap();
         assert!(guard.validity_left() > TTL);
-        let Attempt::Busy(busy) = other.mutex("job").try_lock().unwrap() else {
-            panic!("the lock is held")
-        };
+        let error = other.mutex("job").try_lock().unwrap_err();
+        let busy = error.busy().expect("the lock is held");
         assert_eq!(busy.holder.label.as_deref(), Some("nightly"));
         let listed = other.list("j").unwrap();
         assert!(matches!(listed[..], [(_, Inspection::Held(_))]));
@@ -66,7 +65,7 @@ fn every_operation_works_without_a_runtime() {
         let set = own.mutexes(["a", "b"]).across_slots();
         assert!(set.run(|held| held.is_valid()).unwrap());
         let guard = set.lock().unwrap();
-        assert!(matches!(set.try_lock(), Ok(Attempt::Busy(_))));
+        assert!(set.try_lock().unwrap_err().is_busy());
         assert_eq!(guard.release(), Released::Held);
 
         drop(own.mutex("job").ttl(TTL).lock().unwrap());
@@ -272,7 +271,7 @@ fn types_are_send_and_sync() {
     send_sync::<blocking::Mutex>();
     send_sync::<blocking::Guard>();
     send_sync::<blocking::Held>();
-    send_sync::<blocking::Attempt>();
+    send_sync::<blocking::Attempt<()>>();
     send_sync::<blocking::TokenLease>();
     send_sync::<blocking::AcrossSlots>();
     send_sync::<blocking::AcrossGuard>();

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use fencelock::{Attempt, ErrorKind, LossReason, blocking, election::Observed, sync::Part};
+use fencelock::{ErrorKind, LossReason, blocking, election::Observed, sync::Part};
 
 use crate::{
     scoped::apis::{Outcome, TTL},
@@ -20,7 +20,7 @@ fn every_primitive_works_without_a_runtime() {
         assert_eq!(reader.shared_token().map(|number| number.as_u64()), Some(token.as_u64()));
         let second_reader =
             other.rwlock("shared").ttl(TTL).enqueue_read().unwrap().granted().unwrap();
-        assert!(matches!(lock.try_write(), Ok(Attempt::Busy(_))));
+        assert!(lock.try_write().unwrap_err().is_busy());
         assert_eq!(Outcome::from(second_reader.release()), Outcome::Done);
         drop(reader.leak().unwrap());
         assert!(own.danger().force_release("shared").unwrap().is_some());
@@ -55,7 +55,7 @@ fn every_primitive_works_without_a_runtime() {
         let set = own.all_of([Part::from(own.mutex("a")), Part::from(own.reentrant("b", "me"))]);
         let guard = set.lock().unwrap();
         assert!(guard.is_valid() && guard.parts().count() == 2);
-        assert!(matches!(other.mutex("a").try_lock(), Ok(Attempt::Busy(_))));
+        assert!(other.mutex("a").try_lock().unwrap_err().is_busy());
         assert_eq!(Outcome::from(guard.release()), Outcome::Done);
     }
 }

@@ -125,11 +125,10 @@ async fn oversized_info_and_invalid_name_are_rejected() {
 async fn election_and_mutex_of_one_name_exclude_each_other() {
     let sim = Simulation::connected().await;
     let leader = sim.client.election("job").campaign("a").await.unwrap();
-    let attempt = sim.client.mutex("job").try_lock().await.unwrap();
-    assert!(attempt.granted().is_none());
+    let error = sim.client.mutex("job").try_lock().await.unwrap_err();
+    assert!(error.is_busy(), "{error}");
     assert_eq!(leader.resign().await, Released::Held);
-    let _guard =
-        sim.client.mutex("job").try_lock().await.unwrap().granted().expect("the lock is free");
+    let _guard = sim.client.mutex("job").try_lock().await.expect("the lock is free");
     let error = sim.client.election("job").wait(secs(0)).campaign("a").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::WaitExpired);
 }

@@ -235,7 +235,7 @@ macro_rules! tests {
                 let lock = lock!(client, client.mutexes(NAMES).min_hold(secs(60)));
                 let _earlier = take(client.mutex("b")).await;
 
-                assert!(lock.try_lock().await.unwrap().granted().is_none());
+                assert!(lock.try_lock().await.unwrap_err().is_busy());
                 assert!(is_free(&client, "a").await);
 
                 assert!(timeout(secs(1), lock.lock()).await.is_err());

@@ -1,14 +1,13 @@
-//! The guide's ways to skip the work if the lock is busy.
+//! The guide's way to skip the work if the lock is busy.
 
-use std::time::Duration;
-
-use fencelock::{Attempt, Client};
+use fencelock::Client;
 
 /// Returns `false` if another holder has the lock.
 async fn send_report(locks: &Client) -> Result<bool, fencelock::Error> {
-    let guard = match locks.mutex("report").try_lock().await? {
-        Attempt::Granted(guard) => guard,
-        Attempt::Busy(_) => return Ok(false),
+    let guard = match locks.mutex("report").try_lock().await {
+        Ok(guard) => guard,
+        Err(error) if error.is_busy() => return Ok(false),
+        Err(error) => return Err(error),
     };
 
     println!("sending the report");
@@ -31,15 +30,4 @@ async fn report_is_sent_only_if_the_lock_is_free() {
     holder.release().await;
 
     assert!(send_report(&locks).await.unwrap());
-}
-
-#[tokio::test]
-async fn wait_of_zero_makes_a_busy_lock_an_error() {
-    let locks = fencelock::connect("memory:").await.unwrap();
-    let report = locks.mutex("report").wait(Duration::ZERO);
-    let _holder = report.lock().await.unwrap();
-
-    let error = report.lock().await.unwrap_err();
-
-    assert!(error.is_wait_expired());
 }

@@ -14,7 +14,8 @@ use super::own_grant::{DOWN, abandon_grant, end_outage, job, outcome};
 use crate::{
     quorum::wakeups::hold,
     support::{
-        Simulation, TIMEOUT, millis, quorum_builder_at, quorum_servers, secs, until, until_async,
+        Simulation, TIMEOUT, failure_of, millis, quorum_builder_at, quorum_servers, secs, until,
+        until_async,
     },
 };
 
@@ -72,7 +73,7 @@ async fn hinted_waiter_keeps_asking_while_its_release_fails() {
     for _ in 0..1_000 {
         store.inject(Operation::Release, DOWN);
     }
-    mutex.try_lock().await.unwrap_err();
+    failure_of(mutex.try_lock().await);
     until("the release fails", || store.calls(Operation::Release) > 2).await;
     let earlier = store.calls(Operation::Acquire);
 
@@ -111,9 +112,9 @@ async fn check_full_servers(servers: &[RedisServer], connect: fn(Vec<String>) ->
     }
     until("the backup is retried", || proxies[0].connections() > connections + 3).await;
 
-    let attempt = mutex.try_lock().await.unwrap();
+    let error = mutex.try_lock().await.unwrap_err();
 
-    assert!(attempt.granted().is_none());
+    assert!(error.is_busy(), "{error}");
 }
 
 #[tokio::test]

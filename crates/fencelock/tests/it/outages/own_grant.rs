@@ -133,8 +133,8 @@ async fn backlog_of_one_node_does_not_hide_a_real_holder() {
         sim.nodes[0].inject_all(Some(Fault::LostRequest));
 
         for _ in 0..3 {
-            let attempt = within(job(&sim).try_lock()).await.unwrap();
-            assert!(attempt.granted().is_none());
+            let error = within(job(&sim).try_lock()).await.unwrap_err();
+            assert!(error.is_busy(), "{error}");
 
             if answers_again {
                 sim.nodes[0].inject(Operation::Acquire, Fault::Pass);
@@ -151,9 +151,9 @@ async fn lease_that_a_minimum_hold_keeps_is_busy() {
     resume_acquires(&sim);
     drop(guard);
 
-    let attempt = within(job(&sim).try_lock()).await.unwrap();
+    let error = within(job(&sim).try_lock()).await.unwrap_err();
 
-    assert!(attempt.granted().is_none());
+    assert!(error.is_busy(), "{error}");
 }
 
 #[tokio::test]

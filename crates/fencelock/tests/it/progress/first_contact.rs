@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::distant::{Node, quorum, route};
 use crate::support::{
-    LONG_TIMEOUT, millis, quorum_builder, quorum_servers, secs, until_async, within,
+    LONG_TIMEOUT, failure_of, millis, quorum_builder, quorum_servers, secs, until_async, within,
 };
 
 const CONNECT_TIMEOUT: Duration = secs(2);
@@ -104,7 +104,7 @@ fn new_client(url: &str) -> ClientBuilder {
 async fn after_busy_store(builder: ClientBuilder) -> Client {
     let client = builder.build().unwrap();
     until_async("the store seems busy", async || {
-        let error = client.mutex("job").try_lock().await.unwrap_err();
+        let error = failure_of(client.mutex("job").try_lock().await);
         let cause = error.source().and_then(|cause| cause.downcast_ref::<StoreError>());
         cause.is_some_and(StoreError::is_partial)
     })
@@ -176,7 +176,7 @@ async fn wait_ends_if_the_primary_of_sentinels_refuses_writes_after_a_denial() {
     primary.cli(&["ACL", "SETUSER", "default", "resetkeys"]);
     // A denial counts as reaching the primary, but is no sign of a restart.
     until_async("the client is denied", async || {
-        client.mutex("job").try_lock().await.unwrap_err().kind() == fencelock::ErrorKind::Denied
+        failure_of(client.mutex("job").try_lock().await).kind() == fencelock::ErrorKind::Denied
     })
     .await;
 
@@ -198,7 +198,7 @@ async fn wait_ends_if_a_cluster_has_always_refused_writes() {
 /// Takes `servers` through the states of a restart: busy, without their replicas, and healthy.
 async fn assert_outlasts_a_restart(client: Client, servers: &[RedisServer]) {
     until_async("the store seems busy", async || {
-        client.mutex("job").try_lock().await.unwrap_err().to_string().contains("restarted")
+        failure_of(client.mutex("job").try_lock().await).to_string().contains("restarted")
     })
     .await;
     require_replicas(servers, "1");
@@ -370,7 +370,7 @@ async fn wait_ends_on_a_quorum_of_replicas_that_has_seemed_busy_needs_extended()
     let servers = [(); 3].map(|()| RedisServer::builder().clock().start());
     let client = quorum_builder(&servers).connect_timeout(CONNECT_TIMEOUT).build().unwrap();
     // Servers that were never initialised are in quarantine.
-    let error = client.mutex("job").try_lock().await.unwrap_err();
+    let error = failure_of(client.mutex("job").try_lock().await);
     assert!(error.to_string().contains("restarted"), "{error}");
 
     let absent = ReservedPort::random();

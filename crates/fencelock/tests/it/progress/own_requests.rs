@@ -17,15 +17,19 @@ async fn try_after_each_drop(store: TestStore) {
     for round in 0..20 {
         let mutex = client.mutex(format!("mutex:{round}"));
         drop(mutex.lock().await.unwrap());
-        assert!(mutex.try_lock().await.unwrap().granted().is_some(), "{client:?}");
+        drop(mutex.try_lock().await.unwrap_or_else(|error| panic!("{client:?}: {error}")));
         if can.shared && can.permits {
             let lock = client.rwlock(format!("rw:{round}"));
             drop(lock.read().await.unwrap());
-            drop(lock.try_write().await.unwrap().granted().expect("the reader is gone"));
-            assert!(lock.try_read().await.unwrap().granted().is_some(), "{client:?}");
+            drop(lock.try_write().await.expect("the reader is gone"));
+            drop(lock.try_read().await.unwrap_or_else(|error| panic!("{client:?}: {error}")));
             let pool = client.semaphore(format!("pool:{round}"), 2);
             drop((pool.acquire().await.unwrap(), pool.acquire().await.unwrap()));
-            assert!(pool.try_acquire_many(2).await.unwrap().granted().is_some(), "{client:?}");
+            drop(
+                pool.try_acquire_many(2)
+                    .await
+                    .unwrap_or_else(|error| panic!("{client:?}: {error}")),
+            );
         }
     }
 }

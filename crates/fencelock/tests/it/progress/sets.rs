@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use fencelock::{Attempt, Client, Wait, admin::Inspection};
+use fencelock::{Client, Wait, admin::Inspection};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -71,9 +71,9 @@ async fn waiting_set_gives_its_free_name_back(client: &Client) {
 
 async fn reservation_is_not_reported_as_a_hold(client: &Client) {
     let (first, mutex) = (take(client.mutex("kept:a")).await, client.mutex("kept:a"));
-    let busy = async || match mutex.try_lock().await.unwrap() {
-        Attempt::Busy(busy) => busy.holder,
-        Attempt::Granted(_) => panic!("the name is free"),
+    let busy = async || {
+        let error = mutex.try_lock().await.expect_err("the name is not free");
+        error.holder().expect("the name is busy").clone()
     };
     let holder = busy().await;
     assert!(!holder.reserved && holder.since.is_some(), "{holder:?}");

@@ -167,7 +167,8 @@ async fn single_attempt_across_slots_gets_the_request_timeout_for_its_token() {
         sleep(millis(15)).await;
         route(&store).delay = millis(500);
     });
-    assert!(attempt.unwrap().granted().is_some() && store.calls(Operation::RaiseFence) > 0);
+    let _guard = attempt.expect("the set is free");
+    assert!(store.calls(Operation::RaiseFence) > 0);
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock::{Attempt, Client, Released};
+use fencelock::{Client, Released};
 use fencelock_core::{
     AcquireRequest, Acquired, EnqueueRequest, LockName, ReleaseRequest, Ttl, Wakeup,
 };
@@ -78,13 +78,13 @@ async fn majority_holder_excludes_across_libraries() {
     let lock = |client: &Client| client.mutex("n").ttl(Duration::from_secs(50));
     let guard = lock(&ours).lock().await.unwrap();
     assert!(servers.iter().filter(|server| is_there(server)).count() >= 2);
-    assert!(matches!(lock(&other).try_lock().await.unwrap(), Attempt::Busy(_)));
+    assert!(lock(&other).try_lock().await.unwrap_err().is_busy());
     guard.renew(Duration::from_secs(60)).await.unwrap();
     assert_eq!(guard.release().await, Released::Held);
 
     // Redisson holds two of the three servers, so the grant on the third is released.
     servers[..2].iter().for_each(hold_as_redisson);
-    assert!(matches!(lock(&ours).try_lock().await.unwrap(), Attempt::Busy(_)));
+    assert!(lock(&ours).try_lock().await.unwrap_err().is_busy());
     servers[0].cli(&["DEL", "n"]);
     let guard = lock(&ours).wait(Duration::from_secs(30)).lock().await.unwrap();
     assert!(is_there(&servers[1]), "Redisson's record is left alone");

@@ -54,10 +54,10 @@ async fn holds_survive_data_loss_on_each_server_in_turn_needs_extended() {
         let fence = holds[0].fencing_token();
         for hold in holds {
             assert_eq!(hold.fencing_token(), fence);
-            assert!(rival.try_lock().await.unwrap().granted().is_none());
+            assert!(rival.try_lock().await.unwrap_err().is_busy());
             assert_eq!(hold.release().await, Released::Held);
         }
-        let next = rival.try_lock().await.unwrap().granted().unwrap();
+        let next = rival.try_lock().await.unwrap();
         assert_eq!(next.fencing_token() > fence, dialect == "native");
     }
 }
@@ -74,7 +74,7 @@ async fn failed_re_entry_leaves_the_outer_hold_on_every_server() {
             until_holds(server, dialect, 1).await;
             server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
         }
-        assert!(!lock.try_lock().await.is_ok_and(|attempt| attempt.granted().is_some()));
+        assert!(lock.try_lock().await.is_err());
         for server in &servers {
             server.cli(&["CONFIG", "SET", "maxmemory", "0"]);
             until_holds(server, dialect, 1).await;

@@ -9,12 +9,14 @@ use fencelock::{
 use fencelock_testkit::{Proxy, RedisServer};
 use tokio::time::sleep;
 
-use crate::support::{quorum_builder, quorum_builder_at, quorum_servers, tolerant_builder};
+use crate::support::{
+    quorum_builder, quorum_builder_at, quorum_servers, tolerant_builder, unless_busy,
+};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
 async fn is_granted(client: &Client) -> bool {
-    client.mutex("n").try_lock().await.unwrap().granted().is_some()
+    unless_busy(client.mutex("n").try_lock().await).is_some()
 }
 
 #[tokio::test]
@@ -110,13 +112,13 @@ async fn client_with_a_smaller_maximum_keeps_a_restarted_server_out_for_the_reco
     servers[1].clock().advance(HOUR / 2);
     let default = quorum_builder(&servers).build().unwrap();
     assert!(!is_granted(&default).await);
-    assert!(default.mutex("other").try_lock().await.unwrap().granted().is_some());
+    drop(default.mutex("other").try_lock().await.expect("the lock is free"));
 
     servers[0].kill();
     servers[1].clock().advance(HOUR);
     servers[2].clock().advance(HOUR + HOUR / 2);
     let later = quorum_builder(&servers).build().unwrap();
-    assert!(later.mutex("new").try_lock().await.unwrap().granted().is_some());
+    drop(later.mutex("new").try_lock().await.expect("the lock is free"));
 }
 
 #[test]

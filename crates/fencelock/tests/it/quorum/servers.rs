@@ -6,7 +6,7 @@ use std::{
 };
 
 use fencelock::{
-    Attempt, Client, ErrorKind, Guard, Released,
+    Client, ErrorKind, Guard, Released,
     admin::{IfUsed, Initialised, Inspection},
 };
 use fencelock_core::{AcquireRequest, Acquired, InspectRequest};
@@ -99,8 +99,8 @@ async fn lock_survives_two_of_five_servers_dying() {
         assert!(guard.is_valid(), "{guard:?}");
     }
 
-    let busy = within(other.mutex("job").try_lock()).await.expect("a majority replies");
-    assert!(matches!(busy, Attempt::Busy(_)), "{busy:?}");
+    let error = within(other.mutex("job").try_lock()).await.unwrap_err();
+    assert!(error.is_busy(), "a majority replies: {error}");
 
     // An idle connection is checked before its next use, which must not take the release's two
     // seconds. The renewals have their own connections.
@@ -248,8 +248,8 @@ async fn busy_try_leaves_no_grant_once_a_link_has_healed_needs_extended() {
     // This TTL outlasts the test, so that an expiry cannot pass for a release.
     let mutex = client.mutex("job").ttl(secs(60));
     proxy.drop_replies();
-    let attempt = mutex.try_lock().await.expect("four servers reply");
-    assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
+    let error = mutex.try_lock().await.unwrap_err();
+    assert!(error.is_busy(), "four servers reply: {error}");
 
     // The server has a grant at this point in most runs, but not in all.
     proxy.heal();

@@ -72,6 +72,6 @@ async fn ttl_above_max_ttl_is_rejected() {
     assert_eq!(error.kind(), ErrorKind::Config, "{error}");
     assert!(error.to_string().contains("60s"), "{error}");
     let longer = Client::quorum_builder(THREE).max_ttl(Duration::from_secs(120)).build().unwrap();
-    let attempt = longer.mutex("job").ttl(Duration::from_secs(61)).try_lock().await.unwrap();
-    assert!(attempt.granted().is_some());
+    let attempt = longer.mutex("job").ttl(Duration::from_secs(61)).try_lock().await;
+    assert!(attempt.is_ok(), "{attempt:?}");
 }

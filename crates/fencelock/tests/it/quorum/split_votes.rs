@@ -30,7 +30,7 @@ const REQUEST_TIMEOUT: Duration = secs(1);
 type Call = fn(Client) -> BoxFuture<'static, Result<bool, Error>>;
 
 const TRY_LOCK: Call =
-    |locks| Box::pin(async move { Ok(locks.mutex("job").try_lock().await?.granted().is_some()) });
+    |locks| Box::pin(async move { is_granted(locks.mutex("job").try_lock().await) });
 
 /// Retries errors but not a busy lock, as `--cron` does.
 const WITHOUT_RETRIES: Call = |locks| {
@@ -46,18 +46,18 @@ const CALLS: [(&str, Call); 5] = [
     }),
     ("a set", |locks| {
         let set = locks.mutexes(["job", "other"]);
-        Box::pin(async move { Ok(set.try_lock().await?.granted().is_some()) })
+        Box::pin(async move { is_granted(set.try_lock().await) })
     }),
     ("a re-entrant mutex", |locks| {
         let mutex = locks.reentrant("job", "me");
-        Box::pin(async move { Ok(mutex.try_lock().await?.granted().is_some()) })
+        Box::pin(async move { is_granted(mutex.try_lock().await) })
     }),
 ];
 
 fn is_granted<G>(result: Result<G, Error>) -> Result<bool, Error> {
     match result {
         Ok(_) => Ok(true),
-        Err(error) if error.is_wait_expired() => Ok(false),
+        Err(error) if error.is_busy() => Ok(false),
         Err(error) => Err(error),
     }
 }
@@ -163,9 +163,9 @@ async fn owner_with_different_holds_on_each_node_needs_one_vote() {
         let _granted = ask(node.inner(), &hold).await;
     }
 
-    let attempt = within(sim.client.reentrant("job", "me").try_lock()).await.unwrap();
+    let error = within(sim.client.reentrant("job", "me").try_lock()).await.unwrap_err();
 
-    assert!(attempt.granted().is_none());
+    assert!(error.is_busy(), "{error}");
     assert_eq!(votes(&sim), 1);
 }
 
@@ -294,7 +294,7 @@ async fn only_a_long_minimum_hold_gives_the_repeats_a_second_request_timeout() {
         sim.advance_in_steps(STEP, secs(5), "the call returns", || call.is_finished()).await;
 
         let repeats = sim.clock.now().saturating_since(began) - NODE_TIMEOUT;
-        assert!(call.await.unwrap().unwrap().granted().is_none());
+        assert!(call.await.unwrap().unwrap_err().is_busy());
         assert!(repeats <= allowed + STEP * 2, "{min_hold:?}: {repeats:?}");
         assert!(repeats >= allowed - NODE_TIMEOUT, "{min_hold:?}: {repeats:?}");
     }

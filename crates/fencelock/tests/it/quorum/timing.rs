@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fencelock::{
-    Attempt, ErrorKind, LossReason,
+    ErrorKind, LossReason,
     store::core::LockName,
     testing::{Fault, Operation},
 };
@@ -32,7 +32,7 @@ async fn validity_starts_before_the_first_request() {
         sim.clock.advance(millis(40));
         sim.nodes[1].resume();
     });
-    let guard = attempt.unwrap().granted().expect("two of three nodes grant the lock");
+    let guard = attempt.expect("two of three nodes grant the lock");
     let left = guard.validity_left();
     // Validity is the TTL less 1% and 2 ms for drift, less the delay of 40 ms.
     let expected = TTL.mul_f64(1.0 / 1.01) - millis(2) - millis(40);
@@ -65,9 +65,7 @@ async fn late_grant_is_released_on_all_nodes() {
 async fn lease_missing_on_a_majority_is_lost_at_the_next_renewal() {
     let sim = Simulation::quorum_with_timeout(3, millis(250));
     let mutex = sim.client.mutex("job").ttl(TTL);
-    let Attempt::Granted(guard) = mutex.try_lock().await.unwrap() else {
-        panic!("the lock is free")
-    };
+    let guard = mutex.try_lock().await.expect("the lock is free");
     let name = LockName::new("job").unwrap();
     for node in &sim.nodes[..2] {
         node.inner().with_table(|table| table.delete(&name));

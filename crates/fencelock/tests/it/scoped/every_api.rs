@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Attempt, ErrorKind, LossReason, admin::Inspection, config::Renew};
+use fencelock::{ErrorKind, LossReason, admin::Inspection, config::Renew};
 
 use crate::{
     scoped::apis::{LockSpec, MUTEX_APIS, MutexApi, Outcome, for_each_api, serial},
@@ -156,7 +156,7 @@ fn nested_acquire_fails_at_once_in_scoped_apis() {
                 Outcome::Done
             );
             let other = on_another_thread(|| pair.other.mutex("job").try_lock());
-            assert!(matches!(other, Ok(Attempt::Busy(_))));
+            assert!(other.unwrap_err().is_busy());
         });
         assert_eq!(ended, Outcome::Done);
         assert_eq!(MutexApi::ThreadRun.hold(&pair.own, LockSpec::of("job"), || {}), Outcome::Done);

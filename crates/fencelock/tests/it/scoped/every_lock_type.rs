@@ -11,14 +11,14 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Attempt, ErrorKind, admin::Inspection, config::Renew};
+use fencelock::{ErrorKind, admin::Inspection, config::Renew};
 
 use crate::{
     scoped::{
         apis::{LockSpec, Outcome, TIMEOUT, TTL, serial},
         lock_types::{APIS, Api, KINDS, Kind, for_each_kind, hold, hold_as},
     },
-    support::{BlockingPair, on_another_thread, until_blocking},
+    support::{BlockingPair, on_another_thread, unless_busy, until_blocking},
 };
 
 const SPEC: LockSpec = LockSpec { name: "", ttl: TTL, wait: TIMEOUT, renewal: Renew::Auto };
@@ -27,11 +27,10 @@ const SPEC: LockSpec = LockSpec { name: "", ttl: TTL, wait: TIMEOUT, renewal: Re
 fn excludes_others(kind: Kind, pair: &BlockingPair) -> bool {
     on_another_thread(|| match kind {
         Kind::Permits => {
-            let two =
-                pair.other.semaphore("gpu", 3).try_acquire_many(2).expect("the store replies");
-            two.granted().is_none()
+            let two = pair.other.semaphore("gpu", 3).try_acquire_many(2);
+            unless_busy(two).is_none()
         }
-        _ => pair.other.rwlock("job").try_write().expect("the store replies").granted().is_none(),
+        _ => unless_busy(pair.other.rwlock("job").try_write()).is_none(),
     })
 }
 
@@ -84,10 +83,7 @@ fn nested_acquire_depends_on_the_lock_type() {
                 let lock = own.rwlock("job").wait(TIMEOUT);
                 assert!(lock.read().unwrap_err().is_already_held());
                 assert!(lock.write().unwrap_err().is_already_held());
-                assert!(
-                    matches!(lock.try_read(), Ok(Attempt::Granted(_))),
-                    "a try cannot deadlock"
-                );
+                assert!(lock.try_read().is_ok(), "a try cannot deadlock");
             }
             Kind::Writer | Kind::Set | Kind::Across => {
                 let lock = own.rwlock("job").wait(TIMEOUT);
@@ -97,7 +93,7 @@ fn nested_acquire_depends_on_the_lock_type() {
             Kind::Permits => {
                 let permits = own.semaphore("gpu", 3).wait(TIMEOUT);
                 assert!(permits.acquire().unwrap_err().is_already_held());
-                assert!(matches!(permits.try_acquire(), Ok(Attempt::Granted(_))));
+                assert!(permits.try_acquire().is_ok());
             }
             Kind::Hold => {
                 let lock = own.reentrant("job", "me").wait(TIMEOUT);

@@ -220,11 +220,11 @@ impl Kind {
         on_another_thread(|| -> Box<dyn FnOnce() -> Released + Send> {
             if self == Self::Permits {
                 let permits = other.semaphore("gpu", 3).ttl(TTL).try_acquire_many(2);
-                let permits = permits.expect("the store replies").granted().expect(FREE);
+                let permits = permits.expect(FREE);
                 return Box::new(|| permits.release());
             }
             let writer = other.rwlock("job").ttl(TTL).try_write();
-            let writer = writer.expect("the store replies").granted().expect(FREE);
+            let writer = writer.expect(FREE);
             Box::new(|| writer.release())
         })
     }

@@ -258,7 +258,8 @@ async fn nesting_is_detected_only_inside_the_stream() {
     });
     assert!(items.next().await.unwrap().unwrap());
     // The consumer is outside the scope, so it sees an ordinary busy lock.
-    assert!(poll_once(inner.mutex("job").try_lock()).is_some_and(|answer| answer.is_ok()));
+    let attempt = poll_once(inner.mutex("job").try_lock()).expect("the store replies at once");
+    assert!(attempt.unwrap_err().is_busy());
     assert!(items.next().await.unwrap().unwrap());
     assert!(items.next().await.is_none());
     // A stream inside of a run is nested, too.

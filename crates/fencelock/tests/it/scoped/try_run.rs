@@ -86,7 +86,7 @@ fn blocking_call_runs_skips_and_fails() {
     let job = blocking::Client::new(locks).unwrap().mutex("job");
     assert_eq!(job.try_run(|held| held.is_valid()).unwrap().granted(), Some(true));
 
-    let guard = job.try_lock().unwrap().granted().expect("`try_run` released the lock");
+    let guard = job.try_lock().expect("`try_run` released the lock");
     assert!(matches!(job.try_run(|_held| unreachable!()), Ok(Attempt::<()>::Busy(_))));
     guard.release();
 

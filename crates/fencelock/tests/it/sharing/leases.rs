@@ -1,7 +1,7 @@
 //! Tests shared locks on a manual clock: per-holder leases, nesting, loss and store faults.
 
 use fencelock::{
-    Attempt, Error, ErrorKind, LossReason, Released, Wait,
+    Error, ErrorKind, LossReason, Released, Wait,
     admin::Revoked,
     config::Renew,
     store::StoreErrorKind,
@@ -9,16 +9,16 @@ use fencelock::{
     testing::{Fault, Operation},
 };
 
-use crate::support::{Simulation, millis, poll_once, secs, until};
+use crate::support::{Simulation, millis, poll_once, secs, unless_busy, until};
 
-fn granted<G>(attempt: Result<Attempt<G>, Error>) -> G {
-    attempt.expect("the store replies").granted().expect("the lock is granted")
+fn granted<G>(attempt: Result<G, Error>) -> G {
+    attempt.expect("the lock is granted")
 }
 
 type Work<'a> = std::pin::Pin<Box<dyn Future<Output = Result<(), Error>> + 'a>>;
 
-fn is_busy<G>(attempt: Result<Attempt<G>, Error>) -> bool {
-    attempt.expect("the store replies").granted().is_none()
+fn is_busy<G>(attempt: Result<G, Error>) -> bool {
+    unless_busy(attempt).is_none()
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use std::{
 };
 
 use fencelock::{
-    Attempt, Error, Guard, Released,
+    Error, Guard, Released,
     config::Renew,
     sync::{
         Barrier, BarrierWaitResult, Latch, Moment, Part, Permit, ReadGuard, ReentrantGuard,
@@ -20,7 +20,7 @@ use fencelock::{
 use proptest::prelude::*;
 use tokio::task::JoinHandle;
 
-use crate::support::{Simulation, secs, until};
+use crate::support::{Simulation, secs, unless_busy, until};
 
 const TTL: std::time::Duration = secs(10);
 const STEP: std::time::Duration = secs(3);
@@ -188,23 +188,20 @@ impl History {
         let answer = match mode {
             LockMode::Mutex => {
                 let mutex = client.mutex("k").ttl(TTL).renewal(Renew::Manual);
-                mutex.try_lock().await.map(|tried| tried.granted().map(Grant::Mutex))
+                mutex.try_lock().await.map(Grant::Mutex)
             }
-            LockMode::Write => {
-                lock.try_write().await.map(|tried| tried.granted().map(Grant::Write))
-            }
-            LockMode::Read => lock.try_read().await.map(|tried| tried.granted().map(Grant::Read)),
+            LockMode::Write => lock.try_write().await.map(Grant::Write),
+            LockMode::Read => lock.try_read().await.map(Grant::Read),
             LockMode::Owned(owner) => {
                 let lock = client.reentrant("k", vec![owner]).ttl(TTL).renewal(Renew::Manual);
-                lock.try_lock().await.map(|tried| tried.granted().map(Grant::Owned))
+                lock.try_lock().await.map(Grant::Owned)
             }
             LockMode::Permits(permits) => {
                 let semaphore = client.semaphore("k", self.limit).ttl(TTL).renewal(Renew::Manual);
-                let tried = semaphore.try_acquire_many(permits).await;
-                tried.map(|tried| tried.granted().map(Grant::Permits))
+                semaphore.try_acquire_many(permits).await.map(Grant::Permits)
             }
         };
-        answer.expect("the call succeeds")
+        unless_busy(answer)
     }
 
     fn hold(&mut self, mode: LockMode, grant: Grant) {
@@ -514,12 +511,12 @@ async fn play_composite(ops: Vec<(u8, bool)>) {
         };
         let is_free = held.iter().all(|(other, _)| taken(set, *other) == 0);
         let all = client.all_of(bits.into_iter().map(part));
-        match all.try_lock().await.expect("the call succeeds") {
-            Attempt::Granted(guard) => {
+        match unless_busy(all.try_lock().await) {
+            Some(guard) => {
                 assert!(is_free && guard.is_valid());
                 held.push((set, guard));
             }
-            Attempt::Busy(_) => assert!(!is_free),
+            None => assert!(!is_free),
         }
         for (bit, name) in ["a", "b", "c", "d"].into_iter().enumerate() {
             let is_held = held.iter().any(|(set, _)| set & (1 << bit) != 0);

@@ -55,7 +55,7 @@ fn blocking_try_run_runs_or_skips(store: &TestStore) {
         (outer.permits(), pool.try_run(|inner| inner.permits()).unwrap().granted())
     });
     assert_eq!(ran.unwrap().granted(), Some((2, Some(1))));
-    let _all = pool.try_acquire_many(3).unwrap().granted().expect("the permits were released");
+    let _all = pool.try_acquire_many(3).expect("the permits were released");
     assert!(matches!(pool.try_run(|_| unreachable!()), Ok(Attempt::<()>::Busy(_))));
 }
 

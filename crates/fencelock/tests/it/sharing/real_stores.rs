@@ -6,8 +6,7 @@
 use std::time::Duration;
 
 use fencelock::{
-    Attempt, Client, Error, ErrorKind, Released, Wait, admin::Inspection, fenced::check_read,
-    sync::Part,
+    Client, Error, ErrorKind, Released, Wait, admin::Inspection, fenced::check_read, sync::Part,
 };
 
 use crate::support::{TIMEOUT, TestStore};
@@ -20,15 +19,16 @@ pub(super) async fn soon<F: Future>(what: &str, future: F) -> F::Output {
         .unwrap_or_else(|_| panic!("timed out after {TIMEOUT:?}: {what}"))
 }
 
-fn granted<G>(attempt: Result<Attempt<G>, Error>, what: &str) -> G {
-    match attempt.unwrap_or_else(|error| panic!("{what}: {error}")) {
-        Attempt::Granted(guard) => guard,
-        Attempt::Busy(busy) => panic!("{what}: busy, {busy:?}"),
-    }
+fn granted<G>(attempt: Result<G, Error>, what: &str) -> G {
+    attempt.unwrap_or_else(|error| panic!("{what}: {error}"))
 }
 
-fn is_busy<G>(attempt: Result<Attempt<G>, Error>, what: &str) -> bool {
-    matches!(attempt.unwrap_or_else(|error| panic!("{what}: {error}")), Attempt::Busy(_))
+fn is_busy<G>(attempt: Result<G, Error>, what: &str) -> bool {
+    match attempt {
+        Ok(_) => false,
+        Err(error) if error.is_busy() => true,
+        Err(error) => panic!("{what}: {error}"),
+    }
 }
 
 /// Waits until a held lock has `count` waiters.

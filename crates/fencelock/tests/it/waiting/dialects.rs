@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use fencelock::{Attempt, Client, Released};
+use fencelock::{Client, Released};
 use fencelock_testkit::RedisServer;
 
 use crate::support::{TIMEOUT, millis, within};
@@ -12,9 +12,8 @@ async fn plain_key_without_expiry_is_reported_and_waited_for() {
     let server = RedisServer::start();
     server.cli(&["SET", "job", "somebody"]);
     let client = Client::builder(server.url()).dialect("plain").build().unwrap();
-    let Ok(Attempt::Busy(busy)) = client.mutex("job").try_lock().await else {
-        panic!("the lock is held");
-    };
+    let error = client.mutex("job").try_lock().await.unwrap_err();
+    let busy = error.busy().expect("the lock is held");
     assert_eq!(busy.holder.remaining, None);
     let error = client.mutex("job").wait(millis(300)).lock().await.unwrap_err();
     assert!(error.is_wait_expired() && error.to_string().contains("never expires"), "{error}");

@@ -1,7 +1,7 @@
 //! Tests the store's wait queue when a request, subscription or grant is delayed or lost.
 
 use fencelock::{
-    Attempt, ErrorKind, Released,
+    ErrorKind, Released,
     store::StoreErrorKind,
     testing::{Fault, Operation},
 };
@@ -158,10 +158,9 @@ async fn handed_off_lease_stays_exclusive() {
     while sim.clock.now() < end {
         sim.clock.advance(millis(20));
         assert!(held.is_valid(), "{held:?}");
-        match other.mutex("job").try_lock().await.unwrap() {
-            Attempt::Busy(busy) => assert_eq!(busy.holder.fencing_token, held.fencing_token()),
-            Attempt::Granted(guard) => panic!("two holders: {guard:?} and {held:?}"),
-        }
+        let error = other.mutex("job").try_lock().await.expect_err("two holders");
+        let holder = error.holder().expect("the lock is busy");
+        assert_eq!(holder.fencing_token, held.fencing_token());
         // Pause the clock until the renewal is sent, so that the lease cannot run out first.
         until("the lease is renewed", || held.validity_left() > secs(2)).await;
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use fencelock::{
-    Attempt, Client, Guard, Mutex,
+    Client, Guard, Mutex,
     config::Renew,
     store::StoreErrorKind,
     sync::LeaseState,
@@ -261,8 +261,8 @@ async fn lost_leak_reply_leaves_one_holder_needs_extended() {
     // The exchanged lease was released, and the waiter has a new one.
     let next = within(waiter).await.unwrap();
     assert_ne!(next.token_hash(), token);
-    let attempt = other.mutex("job").try_lock().await.unwrap();
-    assert!(matches!(attempt, Attempt::Busy(_)), "two holders: {next:?} and {attempt:?}");
+    let error = other.mutex("job").try_lock().await.expect_err("two holders");
+    assert!(error.is_busy(), "{error}");
 }
 
 /// If the lease were passed, the other process's exit would free the lock under its new holder.

@@ -44,7 +44,7 @@ impl Proxied {
 
     async fn hold(&self) -> Guard {
         let attempt = self.direct.mutex(NAME).ttl(TTL).try_lock().await;
-        attempt.expect("the server replies").granted().expect("the lock is free")
+        attempt.expect("the lock is free")
     }
 
     /// Returns the number of waiters.
@@ -171,8 +171,7 @@ async fn late_subscriptions_and_notifications_lose_no_wakeup() {
 async fn late(direct: &Client, url: &str, lane: u64, random: &mut Random) -> Duration {
     let name = format!("job:{lane}");
     let mutex = direct.mutex(name.as_str()).ttl(TTL);
-    let holder =
-        mutex.try_lock().await.expect("the server replies").granted().expect("the lock is free");
+    let holder = mutex.try_lock().await.expect("the lock is free");
     let token = holder.fencing_token();
     let own = tolerant_client(url);
     let mutex = own.mutex(name.as_str()).ttl(TTL);

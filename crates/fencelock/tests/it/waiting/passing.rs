@@ -33,8 +33,9 @@ async fn assert_downgraded_lease_is_not_passed(store: &TestStore) {
     let rival = store.tolerant_client();
     let assert_exclusive = async || {
         yield_now().await;
-        let reader = rival.rwlock("prices").barging().try_read().await.unwrap();
-        assert!(reader.granted().is_none(), "a reader joined an exclusive holder");
+        let reader = rival.rwlock("prices").barging().try_read().await;
+        let error = reader.expect_err("a reader joined an exclusive holder");
+        assert!(error.is_busy(), "{error}");
     };
 
     for mutex in in_each_order(store.tolerant_client().mutex("prices")) {

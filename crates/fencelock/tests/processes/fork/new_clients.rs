@@ -8,13 +8,13 @@ use std::{
     thread,
 };
 
-use fencelock::{Attempt, Client, Released};
+use fencelock::{Client, Released};
 use fencelock_testkit::{
     Authority, Postgres, RedisCluster, RedisServer, Replicated, in_own_process,
 };
 
 use super::child::fork;
-use crate::support::{LONG_TIMEOUT, TestStore, client_at, runtime, secs};
+use crate::support::{LONG_TIMEOUT, TestStore, client_at, runtime, secs, unless_busy};
 
 const FORKS: usize = 100;
 const BUSY_THREADS: usize = 3;
@@ -64,8 +64,8 @@ fn fork_under_load(new_client: impl Fn() -> Client + Sync, is_shared: bool) {
                 let (runtime, client) = (runtime(), new_client());
                 let own = runtime.block_on(client.mutex("child").lock()).unwrap();
                 drop(inherited.take());
-                let attempt = runtime.block_on(client.mutex("held").try_lock()).unwrap();
-                assert_eq!(matches!(attempt, Attempt::Busy(_)), is_shared);
+                let attempt = unless_busy(runtime.block_on(client.mutex("held").try_lock()));
+                assert_eq!(attempt.is_none(), is_shared);
                 if number % 2 == 0 {
                     assert_eq!(runtime.block_on(own.release()), Released::Held);
                 } else {

@@ -8,7 +8,7 @@ use std::{
     process,
 };
 
-use fencelock::{Attempt, Client, ErrorKind, Released, store::fork::delay_for_sqlite};
+use fencelock::{Client, ErrorKind, Released, store::fork::delay_for_sqlite};
 use fencelock_testkit::{eventually, in_own_process};
 
 use super::child::fork;
@@ -87,7 +87,7 @@ fn child_stays_exclusive_after_its_parent_exits() {
 
         runtime().block_on(async {
             let client = store.tolerant_client();
-            assert!(matches!(client.mutex("child").try_lock().await, Ok(Attempt::Busy(_))));
+            assert!(client.mutex("child").try_lock().await.unwrap_err().is_busy());
             take(client.mutex("parent")).await.release().await;
             notify(&to_child);
             count(&client, &file("counter")).await;
