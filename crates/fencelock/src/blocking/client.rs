@@ -97,7 +97,6 @@ blocking! {
     }
     grants {
         fn adopt(ticket: Ticket) -> Guard;
-        fn adopt_renewing(ticket: Ticket) -> Guard;
     }
     ends {
         fn close() -> ();

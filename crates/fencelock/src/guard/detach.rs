@@ -125,11 +125,7 @@ async fn renew_once(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Result<(),
 }
 
 /// Takes over the lease of a ticket: a new grant, with a token of its own.
-pub(crate) async fn adopt(
-    context: &Arc<Context>,
-    ticket: &Ticket,
-    renewal: Renew,
-) -> Result<Guard, Error> {
+pub(crate) async fn adopt(context: &Arc<Context>, ticket: &Ticket) -> Result<Guard, Error> {
     context.check_open()?;
     context.keeper.start()?;
 
@@ -164,7 +160,7 @@ pub(crate) async fn adopt(
         chosen_token: None,
         value: whole_values.then(|| Arc::new(Proof::from_value(to, &own_metadata))),
         retain: context.settings.retain,
-        renewal,
+        renewal: Renew::Auto,
         binding: Binding::Unbound,
         process: context.process,
         metadata: own_metadata,

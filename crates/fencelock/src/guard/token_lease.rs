@@ -11,7 +11,7 @@ use fencelock_store::{Outcome, rt};
 use super::{Guard, Released, detach, release};
 use crate::{
     engine::{Context, checked_ttl, loss_reason},
-    types::{Error, ErrorKind, Failures, Renew, Ticket, holder},
+    types::{Error, ErrorKind, Failures, Ticket, holder},
 };
 
 /// A handle to a lease without a guard. It does not renew automatically or release on drop.
@@ -191,7 +191,7 @@ impl TokenLease {
 
         let mut ticket = Ticket::new(self.names.clone(), self.token, ttl, None);
         ticket.value.clone_from(&self.value);
-        detach::adopt(&self.context, &ticket, Renew::Auto).await
+        detach::adopt(&self.context, &ticket).await
     }
 
     /// Returns `true` if the name has shared holders. The check is not racy: only the holder can

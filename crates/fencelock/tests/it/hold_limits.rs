@@ -4,7 +4,6 @@ use std::time::Instant;
 
 use fencelock::{
     ErrorKind, LossReason, Released,
-    config::Renew,
     store::{StoreErrorKind, core::Inspection},
     sync::LeaseState,
     testing::{Fault, Operation},
@@ -389,16 +388,13 @@ async fn invalid_limits_are_rejected_before_any_request() {
 #[tokio::test]
 async fn detached_lease_is_unattended_until_adopted() {
     let sim = Simulation::new();
-    for renewal in [Renew::Auto, Renew::Manual] {
-        let ticket = take(sim.mutex("job").ttl(secs(9))).await.detach().await.unwrap();
-        assert!(is_unattended(&sim, "job"));
-        let adopted = match renewal {
-            Renew::Auto => sim.client.adopt_renewing(ticket).await.unwrap(),
-            _ => sim.client.adopt(ticket).await.unwrap(),
-        };
-        assert!(!is_unattended(&sim, "job"));
-        assert_eq!(adopted.release().await, Released::Held);
-    }
+    let ticket = take(sim.mutex("job").ttl(secs(9))).await.detach().await.unwrap();
+    assert!(is_unattended(&sim, "job"));
+
+    let adopted = sim.client.adopt(ticket).await.unwrap();
+    assert!(!is_unattended(&sim, "job"));
+    assert_eq!(adopted.release().await, Released::Held);
+
     let guard = take(sim.mutex("job").ttl(secs(9)).unattended()).await;
     assert!(is_unattended(&sim, "job"));
     let ticket = guard.leak().await.unwrap();

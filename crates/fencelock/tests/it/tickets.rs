@@ -32,7 +32,7 @@ async fn one_adopter_gets_the_lock_and_a_larger_fencing_token() {
     let text = guard.detach().await.unwrap().to_text();
     let ticket: Ticket = text.parse().unwrap();
     let other = sim.other();
-    let adopted = other.adopt_renewing(ticket.clone()).await.unwrap();
+    let adopted = other.adopt(ticket.clone()).await.unwrap();
     assert!(adopted.fencing_token() > first);
     assert!(adopted.is_valid());
     assert!(sim.client.adopt(ticket.clone()).await.unwrap_err().is_lost());
@@ -46,13 +46,19 @@ async fn one_adopter_gets_the_lock_and_a_larger_fencing_token() {
 }
 
 #[tokio::test]
-async fn plain_adoption_does_not_renew() {
+async fn adopted_lock_outlasts_its_ttl() {
     let sim = Simulation::new();
     let ticket = take(sim.mutex("job").ttl(secs(9))).await.detach().await.unwrap();
     let adopted = sim.client.adopt(ticket).await.unwrap();
-    sim.clock.advance(secs(9));
-    until("the lease is lost", || !adopted.is_valid()).await;
-    assert!(adopted.fencing_token().is_some());
+
+    for _ in 0..5 {
+        let before = adopted.deadline();
+        sim.clock.advance(secs(4));
+        until("the lease is renewed", || adopted.deadline() > before).await;
+    }
+
+    assert!(sim.other().mutex("job").try_lock().await.unwrap_err().is_busy());
+    assert_eq!(adopted.release().await, Released::Held);
 }
 
 #[tokio::test]

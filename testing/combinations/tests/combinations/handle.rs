@@ -149,7 +149,7 @@ impl Handle {
         let ticket = dispatch! { self, it:
             Mutex | Write => it.detach().await?,
         };
-        client.adopt_renewing(ticket).await.map(Self::Mutex)
+        client.adopt(ticket).await.map(Self::Mutex)
     }
 
     /// Leaks the lease, and gives its token to `client`.

@@ -51,7 +51,7 @@ fn every_operation_works_without_a_runtime() {
         assert_eq!(guard.lost_within(Duration::ZERO), None);
 
         let ticket = guard.detach().unwrap();
-        let adopted = other.adopt_renewing(ticket.clone()).unwrap();
+        let adopted = other.adopt(ticket.clone()).unwrap();
         let lease = own.lease(ticket.names().clone(), ticket.token());
         assert!(lease.renew(TTL).unwrap_err().is_lost());
         assert_eq!(lease.release().unwrap(), Released::Taken);
