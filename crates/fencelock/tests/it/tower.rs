@@ -70,13 +70,16 @@ async fn requests_for_one_name_are_serialised() {
 }
 
 #[tokio::test]
-async fn request_without_a_name_needs_no_lock_and_other_names_do_not_wait() {
+async fn allow_unlocked_skips_the_lock_only_for_a_request_without_a_name() {
     let locks = locks().await;
     let _held = locks.mutex("job").lock().await.unwrap();
     let service = service_fn(|request: Request<()>| async move {
         Ok::<_, Infallible>(request.extensions().get::<Held>().is_some())
     });
-    let service = LockLayer::new(locks, name).layer(service);
+    let service = LockLayer::new(locks, name).allow_unlocked().layer(service);
+    let too_long = format!("/{}", "n".repeat(600));
+
+    assert!(matches!(service.clone().oneshot(request(&too_long)).await, Err(LockError::Name(_))));
     assert!(!service.clone().oneshot(request("/")).await.unwrap());
     assert!(service.oneshot(request("/other")).await.unwrap());
 }
@@ -179,11 +182,11 @@ async fn invalid_name_is_400() {
 }
 
 #[tokio::test]
-async fn missing_name_is_400_if_one_is_required() {
+async fn missing_name_is_400_and_the_inner_service_is_not_called() {
     let service = service_fn(|_: Request<()>| -> Ready<Result<(), Infallible>> {
         panic!("the inner service must not be called")
     });
-    let service = LockLayer::new(locks().await, name).require_name().layer(service);
+    let service = LockLayer::new(locks().await, name).layer(service);
 
     let error = service.oneshot(request("/")).await.unwrap_err();
 
@@ -192,11 +195,11 @@ async fn missing_name_is_400_if_one_is_required() {
 }
 
 #[tokio::test]
-async fn request_with_a_required_name_runs_under_its_lock() {
+async fn named_request_runs_under_its_lock() {
     let service = service_fn(|request: Request<()>| async move {
         Ok::<_, Infallible>(request.extensions().get::<Held>().is_some_and(Held::is_valid))
     });
-    let service = LockLayer::new(locks().await, name).require_name().layer(service);
+    let service = LockLayer::new(locks().await, name).layer(service);
 
     let was_locked = service.oneshot(request("/job")).await.unwrap();
 
@@ -235,7 +238,7 @@ impl Service<Request<()>> for Strict {
 
 #[tokio::test]
 async fn ready_instance_is_called_and_backpressure_is_kept() {
-    let mut service = LockLayer::new(locks().await, name).layer(Strict::default());
+    let mut service = LockLayer::new(locks().await, name).allow_unlocked().layer(Strict::default());
     let cx = &mut Context::from_waker(Waker::noop());
     for path in ["/job", "/", "/job"] {
         assert!(service.poll_ready(cx).is_pending(), "the inner service is not ready");
