@@ -4,6 +4,7 @@
 
 mod exit;
 mod fork;
+mod logging;
 #[path = "../support/mod.rs"]
 mod support;
 mod waiting;

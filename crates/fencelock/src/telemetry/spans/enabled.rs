@@ -7,6 +7,7 @@ use fencelock_core::{FencingToken, Names};
 use tracing::{
     Instrument,
     field::{Empty, display},
+    level_filters::LevelFilter,
 };
 
 #[derive(Clone, Debug)]
@@ -14,6 +15,10 @@ pub(crate) struct Span(tracing::Span);
 
 impl Span {
     pub(crate) fn acquire(names: &Names, store: &str) -> Self {
+        if !is_wanted() {
+            return Self::none();
+        }
+
         Self(tracing::info_span!(
             target: "fencelock",
             "fencelock.acquire",
@@ -26,6 +31,10 @@ impl Span {
     }
 
     pub(crate) fn run(names: &dyn Display, store: &dyn Display) -> Self {
+        if !is_wanted() {
+            return Self::none();
+        }
+
         Self(tracing::info_span!(
             target: "fencelock",
             "fencelock.run",
@@ -65,4 +74,10 @@ impl Span {
     pub(crate) fn done(&self, outcome: &'static str) {
         self.0.record("outcome", outcome);
     }
+}
+
+/// Returns `true` if a subscriber may want the spans. Without one, `tracing` would write each span
+/// and each of its fields to the program's `log` logger, at level `info`.
+fn is_wanted() -> bool {
+    LevelFilter::current() >= LevelFilter::INFO
 }
