@@ -102,7 +102,9 @@ fn classify(
 }
 
 /// Returns `true` if `client` is a client that is `role`, or gets its privileges from that group.
+///
+/// A superuser is a member of every role, so it does not count.
 fn logs_in_through(client: &Role, role: &Role) -> bool {
     let is_member = client.name == role.name || client.sources.contains(&role.name);
-    is_member && client.can_log_in && client.has_client_privileges
+    is_member && !client.is_expected && client.can_log_in && client.has_client_privileges
 }
