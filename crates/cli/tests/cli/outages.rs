@@ -483,6 +483,6 @@ fn a_command_that_waited_begins_with_its_ttl() {
     assert_eq!(fixture.run(["release", "job", "--token", &token]).code, 0);
 
     let ended = finish(&mut waiter);
-    let grant = objects(&ended.stderr).pop().unwrap();
+    let grant = objects(ended.stderr.lines().last().unwrap()).remove(0);
     assert!(grant["validity_ms"].as_u64().unwrap() > 5_000, "{grant}");
 }
