@@ -39,6 +39,8 @@ def unmet_requirements() -> list[str]:
     if os.environ.get("CI") != "true":
         unmet = [requirement for requirement, find in REQUIREMENTS.items() if not find()]
 
+    if sys.platform != "linux":
+        unmet.append("linux")
     if os.environ.get("TEST_MARIADB") != "1":  # The nightly has a step for it.
         unmet.append("mariadb")
     if "TEST_OLD_POSTGRES" not in os.environ:  # The nightly has a step for this too.

@@ -6,7 +6,6 @@ import logging
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
@@ -81,17 +80,6 @@ def test_close_does_not_report_a_loss(
     assert [
         message for message in caplog.messages if name in message and "marker" not in message
     ] == []
-
-
-def test_tilde_in_a_path_warns_and_moves_no_store(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    monkeypatch.chdir(tmp_path)
-    locks = fencelock.connect("sqlite:~/x.db")
-    eventually(lambda: "`~` is not expanded" in caplog.text)
-    assert not list(tmp_path.iterdir())
-    with locks.lock("a"):
-        assert fencelock.connect(f"sqlite:{tmp_path}/~/x.db").inspect("a")
 
 
 def test_loopback_primary_of_a_sentinel_on_another_host_warns_once(

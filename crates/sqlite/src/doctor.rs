@@ -16,6 +16,7 @@ use fencelock_store::{
 
 use crate::{
     executor::Executor,
+    failure::{FOREIGN_TABLE_REMEDY, describe_foreign_table},
     file::{
         foreign_tables, ownership,
         path::{self, Present},
@@ -112,9 +113,7 @@ async fn tables(executor: &Arc<Executor>, by: Moment) -> Check {
     let search = executor.run(Call::Read, by, &(), |tx, _, ()| foreign_tables::find(tx.sql));
     match search.await.map(|reply| reply.answer) {
         Ok(None) => Check::ok(NAME, "the file has no other program's tables"),
-        Ok(Some(table)) => {
-            Check::warn(NAME, foreign_tables::describe(&table), foreign_tables::REMEDY)
-        }
+        Ok(Some(table)) => Check::fail(NAME, describe_foreign_table(&table), FOREIGN_TABLE_REMEDY),
         Err(error) => Check::unknown(NAME, error.to_string(), "run this check again"),
     }
 }

@@ -12,6 +12,18 @@ pub(crate) const PERMISSION_DENIED: &str = "permission denied: this user must be
     file, its -wal and -shm files and their folder; to share them, if that folder holds only the \
     locks, give all four the same group, then run `chmod g+rwxs FOLDER` and `chmod g+rw FILE FILE-*`";
 
+/// What a user should do about an application's table in the lock file.
+pub(crate) const FOREIGN_TABLE_REMEDY: &str = "stop all clients, and give the locks a file of \
+    their own, as docs/operating/runbook.md describes";
+
+/// Explains why a lock file must not have `table`.
+pub(crate) fn describe_foreign_table(table: &str) -> String {
+    format!(
+        "the lock file also has the table {table:?}, whose rows could be lost if locks were \
+         written beside it"
+    )
+}
+
 /// The reason that an attempt failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
@@ -24,6 +36,8 @@ pub(crate) enum Failure {
     /// Another process has the database open, but its log is missing. Retried like `Busy`, because
     /// that process may be about to create the log.
     LogMissing,
+    /// The file has an application's table of this name. The attempt had no effect.
+    ForeignTable(String),
     /// SQLite failed.
     Sql { error: rusqlite::Error, phase: Phase },
     /// Anything else.
@@ -95,16 +109,19 @@ impl Failure {
             Self::Busy | Self::NotOpen => Some(Delay::Busy),
             Self::InUse => Some(Delay::InUse),
             Self::LogMissing => Some(Delay::LogMissing),
-            Self::Sql { .. } | Self::Store(_) => None,
+            Self::ForeignTable(_) | Self::Sql { .. } | Self::Store(_) => None,
         }
     }
 
     pub(crate) fn phase(&self) -> Phase {
         match self {
             Self::Sql { phase, .. } => *phase,
-            Self::Busy | Self::InUse | Self::NotOpen | Self::LogMissing | Self::Store(_) => {
-                Phase::Working
-            }
+            Self::Busy
+            | Self::InUse
+            | Self::NotOpen
+            | Self::LogMissing
+            | Self::ForeignTable(_)
+            | Self::Store(_) => Phase::Working,
         }
     }
 
@@ -116,7 +133,9 @@ impl Failure {
     /// Whether the connection must not be used again.
     pub(crate) fn breaks_connection(&self) -> bool {
         match self {
-            Self::Busy | Self::InUse | Self::NotOpen | Self::LogMissing => false,
+            Self::Busy | Self::InUse | Self::NotOpen | Self::LogMissing | Self::ForeignTable(_) => {
+                false
+            }
             Self::Sql { .. } => !self.is_full(),
             Self::Store(_) => true,
         }
@@ -147,6 +166,11 @@ impl Failure {
                  removed: restart that process"
             ))
             .reachable(),
+            Self::ForeignTable(table) => {
+                let cause = describe_foreign_table(&table);
+                let message = format!("sqlite:{path}: {cause}; {FOREIGN_TABLE_REMEDY}");
+                StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message)
+            }
             Self::Sql { error, phase } => {
                 let (kind, what) = describe(&error);
                 let outcome = match (phase, kind) {

@@ -124,9 +124,4 @@ const WARNINGS: &[&str] = &[
 const ONCE_PER_PROCESS: [&str; 2] = ["fencelock_redis::eviction", "fencelock_sqlite::hard_links"];
 
 /// The `tracing` targets of the notices that are shown with `-v`.
-const NOTICES: &[&str] = &[
-    "fencelock_quorum::notice",
-    "fencelock_redis::notice",
-    // The danger is a second copy of SQLite in the same process, which this program never has.
-    "fencelock_sqlite::foreign_tables",
-];
+const NOTICES: &[&str] = &["fencelock_quorum::notice", "fencelock_redis::notice"];

@@ -51,7 +51,7 @@ mod sentinel;
 mod settings;
 mod sharing;
 mod slips;
-mod sqlite_warnings;
+mod sqlite_refusals;
 mod standby;
 #[path = "../support/mod.rs"]
 mod support;

@@ -285,7 +285,8 @@ impl ClientBuilder {
             Address::Postgres(url) => self.postgres(url),
             Address::Sqlite(url, path) => {
                 self.refuse_server_settings("sqlite")?;
-                sqlite(url, path)
+                super::sqlite_url::check(url, path)?;
+                sys::open_sqlite(path)
             }
             Address::Memory => {
                 self.refuse_server_settings("memory")?;
@@ -433,12 +434,6 @@ enum Password {
     OfBuilder,
     #[cfg(feature = "quorum")]
     OfUrl,
-}
-
-fn sqlite(url: &str, path: &str) -> Result<Arc<dyn Store>, Error> {
-    let (store, file) = sys::open_sqlite(path)?;
-    super::sqlite_url::warn_if_misread(url, &file);
-    Ok(store)
 }
 
 impl fmt::Debug for ClientBuilder {

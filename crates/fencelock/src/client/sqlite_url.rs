@@ -1,54 +1,109 @@
-//! Warns about a SQLite URL that selects another file in other libraries.
-//!
-//! The URL keeps its meaning, because new and released clients must use the same file.
+//! Refuses a SQLite URL that selects another file in other libraries.
 
 use std::path::Path;
 
-use fencelock_store::warn_once;
+use crate::types::Error;
 
-const SLASHES: &str = "three slashes start an absolute path";
-const OPTIONS: &str = "SQLite URLs take no options here, so the text from `?` is part of the name";
-const CHANGE_TOGETHER: &str = "to use another file, stop all clients and change them together, \
-     because clients of different files do not exclude each other";
+/// Fails if `url`, whose file is `path`, is in another library's spelling.
+pub(super) fn check(url: &str, path: &str) -> Result<(), Error> {
+    let options = find_options(path);
+    // The options are not repeated, because they can include a password.
+    let file = &path[..options.unwrap_or(path.len())];
 
-/// Warns if `url`, which selects `file`, is in another library's spelling. Each process warns once
-/// for each file.
-pub(super) fn warn_if_misread(url: &str, file: &Path) {
-    let Some(explanation) = explain(url, file) else { return };
-
-    let is_new = warn_once::record("sqlite::path", &file.to_string_lossy());
-    if is_new {
-        tracing::warn!(
-            target: "fencelock_sqlite::path",
-            "the SQLite URL selects the lock file {:?}, because {explanation}; {CHANGE_TOGETHER}",
-            file.display()
-        );
+    let has_three_slashes = url.strip_suffix(path).is_some_and(|start| start.ends_with("//"));
+    if has_three_slashes
+        && let Some(relative) = file.strip_prefix('/')
+        && looks_relative(relative)
+    {
+        return Err(Error::config(format!(
+            "ambiguous SQLite URL: three slashes start a relative path in SQLAlchemy, and an \
+             absolute one in other libraries; write {:?} or {:?}, so that every client has the \
+             same file",
+            format!("sqlite:{relative}"),
+            format!("sqlite:{file}"),
+        )));
     }
+
+    if options.is_some() {
+        return Err(Error::config(format!(
+            "invalid SQLite URL: it takes no options; write {:?}, so that every client has the \
+             same file",
+            format!("sqlite:{file}"),
+        )));
+    }
+    Ok(())
 }
 
-/// Returns why `url` selects `file`, if other libraries read it differently.
-fn explain(url: &str, file: &Path) -> Option<String> {
-    let (_scheme, rest) = url.split_once(':')?;
-    let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let has_options = query.contains('=');
+/// Returns the position of the `?` that starts options such as `?mode=rwc`.
+///
+/// A folder that exists can have any name. It may be the working directory, which becomes a part of
+/// the URL that a child process gets.
+fn find_options(path: &str) -> Option<usize> {
+    for (at, _) in path.match_indices('?') {
+        let rest = &path[at..];
+        let component_end = at + rest.find('/').unwrap_or(rest.len());
 
-    // Only a URL without options has another spelling that keeps the file and ends the warning.
-    match (looks_relative(location), has_options) {
-        (false, false) => None,
-        (false, true) => Some(OPTIONS.to_owned()),
-        (true, true) => Some(format!("{SLASHES} and {OPTIONS}")),
-        (true, false) => {
-            let plain = format!("sqlite:{}", file.display());
-            Some(format!("{SLASHES}; to keep this file, write {plain:?}"))
+        let has_value = path[at..component_end].contains('=');
+        let is_in_folder = component_end < path.len() && Path::new(&path[..component_end]).is_dir();
+        if has_value && !is_in_folder {
+            return Some(at);
         }
     }
+    None
 }
 
-/// Returns whether three slashes are followed by a file name alone, or by `.` or `..`.
+/// Returns whether `path` is a file name alone, or starts with the folder `.` or `..`.
 ///
 /// SQLAlchemy also reads `///data/locks.db` as relative, but that is a usual absolute URL here.
-fn looks_relative(location: &str) -> bool {
-    let Some(path) = location.strip_prefix("///") else { return false };
+fn looks_relative(path: &str) -> bool {
     let first_folder = path.split_once('/').map(|(folder, _)| folder);
     matches!(first_folder, None | Some("." | ".."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::url::Address;
+
+    fn check_url(url: &str) -> Result<(), Error> {
+        let Ok(Address::Sqlite(url, path)) = Address::parse(url) else { panic!("{url}") };
+        check(url, path)
+    }
+
+    #[test]
+    fn url_of_another_library_is_refused_with_a_spelling_that_works() {
+        for (url, spelling) in [
+            ("sqlite:///locks.db", "sqlite:locks.db"),
+            ("SQLite:///locks.db", "sqlite:/locks.db"),
+            ("sqlite:///./data/locks.db", "sqlite:./data/locks.db"),
+            ("sqlite:///../locks.db", "sqlite:../locks.db"),
+            ("sqlite:locks.db?mode=rwc", "sqlite:locks.db"),
+            ("sqlite:///data/locks.db?_auth_pass=secret", "sqlite:/data/locks.db"),
+            ("sqlite:/data/locks.db?_loc=Europe/Berlin", "sqlite:/data/locks.db"),
+            ("sqlite:///locks.db?key=secret/b", "sqlite:locks.db"),
+        ] {
+            let message = check_url(url).expect_err(url).to_string();
+
+            assert!(message.contains(&format!("{spelling:?}")), "{message}");
+            assert!(!message.contains("secret"), "{message}");
+            check_url(spelling).expect(spelling);
+        }
+    }
+
+    #[test]
+    fn ordinary_urls_are_accepted() {
+        for url in [
+            "sqlite:locks.db",
+            "sqlite:../locks.db",
+            "sqlite:/locks.db",
+            "sqlite:/./locks.db",
+            "sqlite:///var/lib/app/locks.db",
+            "sqlite:///.local/locks.db",
+            "sqlite:////locks.db",
+            "sqlite:/why?/year=2026/locks.db",
+            "sqlite:/odd:///locks.db",
+        ] {
+            check_url(url).expect(url);
+        }
+    }
 }

@@ -5,10 +5,6 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
-use std::{path::PathBuf, sync::Arc};
-
-use fencelock_store::Store;
-
 #[cfg(unix)]
 use self::unix as system;
 #[cfg(windows)]
@@ -19,9 +15,6 @@ pub(crate) use system::{
 
 /// The POSIX maximum, which fits the 1 KiB metadata limit.
 const LONGEST_HOST_NAME: usize = 255;
-
-/// A SQLite store, and the absolute path of its file.
-pub(crate) type Sqlite = (Arc<dyn Store>, PathBuf);
 
 /// Returns the name of this machine, for holder metadata.
 pub(crate) fn host_name() -> Option<String> {

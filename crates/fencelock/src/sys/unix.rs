@@ -1,9 +1,11 @@
 //! The process and the SQLite store on Unix.
 #![allow(unsafe_code)]
 
-use fencelock_core::ProcessId;
+use std::sync::Arc;
 
-use super::Sqlite;
+use fencelock_core::ProcessId;
+use fencelock_store::Store;
+
 use crate::types::Error;
 
 /// The forms of URL that need no network, for error messages.
@@ -40,13 +42,12 @@ pub(crate) fn this_process() -> Option<ProcessId> {
 }
 
 #[cfg(feature = "sqlite")]
-pub(crate) fn open_sqlite(path: &str) -> Result<Sqlite, Error> {
+pub(crate) fn open_sqlite(path: &str) -> Result<Arc<dyn Store>, Error> {
     let store = fencelock_sqlite::SqliteStore::open(path).map_err(Error::from_store)?;
-    let file = store.path().to_owned();
-    Ok((std::sync::Arc::new(store), file))
+    Ok(Arc::new(store))
 }
 
 #[cfg(not(feature = "sqlite"))]
-pub(crate) fn open_sqlite(_: &str) -> Result<Sqlite, Error> {
+pub(crate) fn open_sqlite(_: &str) -> Result<Arc<dyn Store>, Error> {
     Err(Error::config("SQLite support is not compiled in; enable the `sqlite` feature"))
 }

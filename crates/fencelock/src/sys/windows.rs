@@ -9,12 +9,15 @@
 
 use std::{
     os::windows::io::AsRawHandle as _,
-    sync::OnceLock,
+    sync::{Arc, OnceLock},
     thread::{self, JoinHandle},
 };
 
 use fencelock_core::ProcessId;
-use fencelock_store::fork::{self, PerProcess};
+use fencelock_store::{
+    Store,
+    fork::{self, PerProcess},
+};
 use windows_sys::Win32::{
     Foundation::{STILL_ACTIVE, WAIT_TIMEOUT},
     System::{
@@ -23,7 +26,7 @@ use windows_sys::Win32::{
     },
 };
 
-use super::{LONGEST_HOST_NAME, Sqlite};
+use super::LONGEST_HOST_NAME;
 use crate::types::Error;
 
 /// The forms of URL that need no network, for error messages.
@@ -90,6 +93,6 @@ pub(crate) fn this_process() -> Option<ProcessId> {
     None
 }
 
-pub(crate) fn open_sqlite(_: &str) -> Result<Sqlite, Error> {
+pub(crate) fn open_sqlite(_: &str) -> Result<Arc<dyn Store>, Error> {
     Err(Error::config(SQLITE_ADVICE))
 }

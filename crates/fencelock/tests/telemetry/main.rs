@@ -14,6 +14,5 @@ mod metric_versions;
 mod scrape;
 mod secrets;
 mod spans;
-mod sqlite_warnings;
 #[path = "../support/mod.rs"]
 mod support;

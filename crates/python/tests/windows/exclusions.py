@@ -3,13 +3,12 @@
 EXCLUSIONS = {
     "the SQLite store is not ported": [
         "url=sqlite$",
-        "test_sqlite_warnings.py",
+        "test_sqlite_refusals.py",
         "test_connect_starts_no_thread_and_creates_no_file",
         "test_pickled_lock_keeps_its_file_and_options",
         "test_joined_urls_that_are_also_one_url_only_warn",
         "test_simultaneous_deliveries_are_stored_once",
         "test_file_that_is_not_a_database",
-        "test_tilde_in_a_path_warns_and_moves_no_store",
         r"\[sqlite:",
     ],
     "Unix sockets are not ported": [

@@ -23,6 +23,7 @@ use crate::{
     file::{
         foreign_tables,
         handle::Handle,
+        keep_open,
         log::LogInUse,
         log_guard::LogGuard,
         path::{self, FileId, Present},
@@ -35,9 +36,9 @@ use crate::{
 
 #[derive(Debug)]
 pub(crate) struct Connection {
-    handle: Handle,
+    handle: Arc<Handle>,
     /// Declared after `handle`, which must be closed first.
-    log: LogGuard,
+    log: Arc<LogGuard>,
     log_in_use: Arc<LogInUse>,
     file: FileId,
     here: Surroundings,
@@ -117,12 +118,16 @@ impl Connection {
             })?,
         };
 
-        let log = LogGuard::new(path, file)?;
-        let handle = Handle::open(path)?;
+        let log = Arc::new(LogGuard::new(path, file)?);
+        let handle = Arc::new(Handle::open(path)?);
         let mut sql = handle.lock()?;
         sql.busy_timeout(Duration::ZERO)?;
 
         if let Err(failure) = prepare(&sql, &log, path, options) {
+            if log.has_log() && matches!(foreign_tables::find(&sql), Ok(Some(_))) {
+                keep_open::until_exit(file, &handle, &log);
+            }
+
             // A log that was removed meanwhile makes a sound file look damaged.
             return Err(if log.was_replaced() { Failure::Busy } else { failure });
         }
@@ -146,7 +151,7 @@ impl Connection {
             log_frames,
             folder: WakeFolder::new(path),
             is_capped: options.pages_max.is_some(),
-            foreign_tables: foreign_tables::Watch::new(path),
+            foreign_tables: foreign_tables::Watch::default(),
         })
     }
 
@@ -199,11 +204,17 @@ impl Connection {
     /// Runs a checkpoint, and returns whether it copied every frame that it saw. An open
     /// transaction can stop it early.
     pub(crate) fn checkpoint(&self, mode: &str) -> rusqlite::Result<bool> {
-        // Pages of a replaced log would overwrite newer ones.
-        if !self.log.is_current() {
+        // Pages of a replaced log would overwrite newer ones. An application's own copy of SQLite
+        // would not notice the checkpoint's locks.
+        if !self.log.is_current() || self.has_foreign_table() {
             return Ok(false);
         }
         self.move_log(mode).map(|moved| moved.all)
+    }
+
+    fn has_foreign_table(&self) -> bool {
+        let Ok(sql) = self.handle.lock() else { return false };
+        matches!(self.foreign_tables.check(&sql), Err(Failure::ForeignTable(_)))
     }
 
     fn move_log(&self, mode: &str) -> rusqlite::Result<Moved> {
@@ -246,6 +257,10 @@ impl Connection {
         step: &impl Fn(&Transaction<'_>) -> rusqlite::Result<A>,
     ) -> Result<Done<A>, Failure> {
         let sql = self.handle.lock()?;
+        if access == Access::Write {
+            self.foreign_tables.check(&sql)?;
+        }
+
         let now = Self::begin(&sql, access, clock)?;
         let transaction = Transaction {
             sql: &sql,
@@ -257,13 +272,8 @@ impl Connection {
             outbox: RefCell::default(),
         };
 
-        let mut foreign_table = None;
         let result = match step(&transaction) {
-            Ok(answer) => {
-                // A request must not fail for the sake of a warning.
-                foreign_table = self.foreign_tables.poll(&sql).unwrap_or(None);
-                Self::commit(&sql).map(|()| answer)
-            }
+            Ok(answer) => Self::commit(&sql).map(|()| answer),
             Err(error) => Err(Failure::from(error)),
         };
 
@@ -273,11 +283,6 @@ impl Connection {
             // Keep the original phase, so that a failed rollback does not hide an uncertain commit.
             let phase = failure.phase();
             Self::run(&sql, "ROLLBACK").map_err(|error| Failure::Sql { error, phase })?;
-        }
-
-        // The transaction has ended, so a slow logger cannot block other processes.
-        if let Some(table) = foreign_table {
-            self.foreign_tables.warn(&table);
         }
 
         let answer = result?;
@@ -316,8 +321,13 @@ impl Connection {
 }
 
 impl Drop for Connection {
-    /// Saves the commits of a removed `-wal` file, which disappear with its last descriptor.
     fn drop(&mut self) {
+        if self.log.is_current() && self.has_foreign_table() {
+            keep_open::until_exit(self.file, &self.handle, &self.log);
+            return;
+        }
+
+        // The commits of a removed `-wal` file disappear with its last descriptor.
         if self.handle.is_inherited() || matches!(self.log.needs_recovery(), Ok(false)) {
             return;
         }

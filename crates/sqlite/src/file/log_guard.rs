@@ -81,7 +81,32 @@ impl LogGuard {
         let mut guard =
             Self { paths, file, log: None, is_for_lock_file, process: rt::process_id() };
         guard.log = guard.agreed_log()?;
+        guard.join_log_in_use()?;
         Ok(guard)
+    }
+
+    /// Takes the duplicate locks before SQLite opens a log that is already in use.
+    ///
+    /// SQLite cannot see the locks of another copy in this process. It would take itself for the
+    /// first user, and truncate the `-shm` file that the other copy has mapped.
+    fn join_log_in_use(&self) -> Result<(), Failure> {
+        let Some(log) = self.log else { return Ok(()) };
+
+        let mut all = descriptors();
+        let own = all.get_mut(&self.file).expect("the entry outlives its guards");
+        let other_user = self.find_lock(&own.database, SQLITE_SHARED)?;
+        if own.log.is_some() || other_user.is_none() {
+            return Ok(());
+        }
+
+        let (_, shm) = own.log.insert((log, open(&self.paths.shm, log.shm)?));
+        // An index that nobody uses may be stale, so SQLite must rebuild it.
+        let is_in_use = self.find_lock(shm, SQLITE_SHM_IN_USE)?.is_some();
+        if is_in_use {
+            self.lock_shared(&own.database, SQLITE_SHARED)?;
+            self.lock_shared(shm, SQLITE_SHM_IN_USE)?;
+        }
+        Ok(())
     }
 
     fn agreed_log(&self) -> Result<Option<LogId>, Failure> {
@@ -162,6 +187,11 @@ impl LogGuard {
         self.is_for_lock_file
     }
 
+    /// Returns whether the database had a log when the guard was created.
+    pub(crate) const fn has_log(&self) -> bool {
+        self.log.is_some()
+    }
+
     /// Returns whether a new connection would use the same log.
     pub(crate) fn is_current(&self) -> bool {
         self.paths.current() == self.log
@@ -169,7 +199,7 @@ impl LogGuard {
 
     /// Returns whether the database had a log when the guard was created, and no longer has that one.
     pub(crate) fn was_replaced(&self) -> bool {
-        self.log.is_some() && !self.is_current()
+        self.has_log() && !self.is_current()
     }
 
     /// Returns whether the `-wal` file was removed and nothing has been written to another log since.
@@ -208,6 +238,15 @@ impl LogGuard {
         Ok(lock.is_some())
     }
 
+    /// Returns whether closing could drop the locks of an application's transaction on its own
+    /// database. Such a descriptor holds no lock, and the next guard for the file uses it again.
+    fn must_stay_open(&self, own: &Descriptors) -> bool {
+        if self.is_for_lock_file || own.log.is_some() {
+            return false;
+        }
+        matches!(self.find_lock(&own.database, SQLITE_SHARED), Ok(Some(_)))
+    }
+
     fn lock_shared(&self, file: &File, bytes: Range<i32>) -> Result<(), Failure> {
         platform().range_locks().lock_shared(file, bytes).map_err(|error| self.lock_failure(error))
     }
@@ -242,7 +281,7 @@ impl Drop for LogGuard {
             && let Entry::Occupied(mut entry) = descriptors().entry(self.file)
         {
             entry.get_mut().guards -= 1;
-            if entry.get().guards == 0 {
+            if entry.get().guards == 0 && !self.must_stay_open(entry.get()) {
                 entry.remove();
             }
         }

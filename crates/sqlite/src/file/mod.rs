@@ -3,6 +3,7 @@
 pub(crate) mod foreign_tables;
 pub(crate) mod handle;
 pub(crate) mod hard_links;
+pub(crate) mod keep_open;
 pub(crate) mod log;
 pub(crate) mod log_guard;
 pub(crate) mod ownership;

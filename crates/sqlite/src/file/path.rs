@@ -36,6 +36,9 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
     if bytes.ends_with(b"/") || path.file_name().is_none() {
         return wrong("it refers to a folder");
     }
+    if bytes.starts_with(b"~") {
+        return wrong("`~` is not expanded; give every client the same absolute path");
+    }
 
     if let Some((part, cause)) = find_stray(path) {
         if !part.exists() {
@@ -51,16 +54,6 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
         tracing::warn!(
             target: "fencelock_sqlite::path",
             "the lock file path {:?} may be wrong: {cause}; clients that omit it use other locks",
-            path.display()
-        );
-    }
-
-    // Expanding this would part new clients from released ones, which use the folder `~`.
-    if bytes.starts_with(b"~") {
-        tracing::warn!(
-            target: "fencelock_sqlite::path",
-            "the lock file path {:?} is relative to the current folder, because `~` is not \
-             expanded; give all clients the same absolute path",
             path.display()
         );
     }
@@ -260,7 +253,7 @@ mod tests {
 
     #[test]
     fn invalid_paths_are_rejected() {
-        for path in ["", ":memory:", "/tmp/", "/", "..", "a\0b"] {
+        for path in ["", ":memory:", "/tmp/", "/", "..", "a\0b", "~/x.db", "~me/x.db"] {
             let error = parse(Path::new(path)).expect_err(path);
             assert_eq!(error.kind(), StoreErrorKind::Config);
             assert!(error.to_string().contains("invalid lock file path"), "{error}");

@@ -10,6 +10,7 @@ mod creation;
 mod differential;
 mod exclusion;
 mod foreign_rows;
+mod foreign_tables;
 mod newer_layout;
 mod permissions;
 mod queue;

@@ -22,29 +22,20 @@ fn open(fixture: &Fixture) -> rusqlite::Connection {
 
 fn tables_check(fixture: &Fixture) -> Value {
     let ended = fixture.run(["doctor", "--json"]);
-    assert_eq!(ended.code, 0, "{ended:?}");
-    assert_eq!(ended.stderr, "");
 
     let check = ended.objects().into_iter().find(|check| check["check"] == "tables");
     check.expect("a check of the tables")
 }
 
-/// Returns a URL that is relative in SQLAlchemy, and here selects `locks.db` in the fixture.
-fn dotted_url(fixture: &Fixture) -> String {
-    format!("sqlite:///.{}", fixture.path("locks.db").display())
-}
-
 #[test]
-fn foreign_table_is_mentioned_only_with_verbose() {
+fn foreign_table_refuses_a_lock_but_not_a_listing() {
     let fixture = with_orders();
 
-    let normal = fixture.run(RUN);
-    let verbose = fixture.run(["run", "job", "-v", "--", "true"]);
+    let run = fixture.run(RUN);
+    let listing = fixture.run(["ls"]);
 
-    assert_eq!(normal.code, 0);
-    assert_eq!(normal.stderr, "");
-    assert_eq!(verbose.code, 0);
-    assert_eq!(verbose.stderr.matches("\"orders\"").count(), 1, "{verbose:?}");
+    run.assert_refused(78, &["\"orders\"", "docs/operating/runbook.md"]);
+    assert_eq!(listing.code, 0, "{listing:?}");
 }
 
 #[test]
@@ -55,7 +46,7 @@ fn doctor_reports_a_foreign_table_but_not_statistics() {
     open(&fixture).execute_batch("DROP TABLE orders; ANALYZE").unwrap();
     let alone = tables_check(&fixture);
 
-    assert_eq!(shared["status"], "warn");
+    assert_eq!(shared["status"], "fail");
     assert!(shared["detail"].as_str().unwrap().contains("\"orders\""), "{shared}");
     assert_eq!(alone["status"], "ok");
 }
@@ -72,15 +63,15 @@ fn doctor_reports_a_foreign_table_but_not_those_of_litestream() {
     let shared = tables_check(&fixture);
 
     assert_eq!(replicated["status"], "ok");
-    assert_eq!(shared["status"], "warn");
+    assert_eq!(shared["status"], "fail");
     assert!(shared["detail"].as_str().unwrap().contains("\"_migrations\""), "{shared}");
 }
 
 #[test]
 fn changed_user_version_is_explained_only_by_a_foreign_table() {
-    for (version, code, reason) in
-        [(5, 78, "use the newer fencelock"), (1, 70, "duplicate column name")]
-    {
+    let reason = "layout version";
+
+    for version in [1, 5] {
         let fixture = with_orders();
         open(&fixture).pragma_update(None, "user_version", version).unwrap();
 
@@ -89,9 +80,9 @@ fn changed_user_version_is_explained_only_by_a_foreign_table() {
         open(&fixture).execute_batch("DROP TABLE orders").unwrap();
         let alone = fixture.run(RUN);
 
-        shared.assert_refused(code, &[reason, "\"orders\"", "docs/operating/runbook.md"]);
+        shared.assert_refused(78, &[reason, "\"orders\"", "docs/operating/runbook.md"]);
         assert!(doctor.stdout.contains("\"orders\""), "{doctor:?}");
-        alone.assert_refused(code, &[reason]);
+        alone.assert_refused(78, &[reason]);
         assert!(!alone.stderr.contains("runbook"), "{alone:?}");
     }
 }
@@ -137,17 +128,36 @@ fn runbook_returns_the_file_to_the_application() {
 }
 
 #[test]
-fn offered_url_selects_the_same_locks_without_a_warning() {
+fn url_of_another_library_is_refused_with_its_spelling() {
     let fixture = Fixture::new();
-    let plain = format!("sqlite:{}", fixture.path("locks.db").display());
+    let file = fixture.path("locks.db");
+    let file = file.display();
 
-    let dotted = fixture.run(["acquire", "job", "--store", &dotted_url(&fixture)]);
-    let offered = fixture.run(["acquire", "job", "-n", "--store", &plain]);
+    for (url, spelling) in [
+        (format!("sqlite:///.{file}"), format!("\"sqlite:.{file}\"")),
+        (format!("sqlite:{file}?mode=rwc"), format!("\"sqlite:{file}\"")),
+    ] {
+        let ended = fixture.run(["run", "job", "--store", &url, "--", "true"]);
 
-    assert_eq!(dotted.code, 0);
-    dotted.assert_one_line(&["warning: ", &format!("{plain:?}")]);
-    assert_eq!(offered.code, 75);
-    assert!(!offered.stderr.contains("warning"), "{offered:?}");
+        ended.assert_refused(64, &[&spelling]);
+    }
+}
+
+#[test]
+fn default_store_and_nested_commands_work_in_a_folder_that_looks_like_options() {
+    let fixture = Fixture::new();
+    let state = fixture.path("page?id=7");
+    let script = r#"cd "$XDG_STATE_HOME" &&
+        fencelock show outer &&
+        fencelock run inner --store sqlite:other.db -- fencelock show inner"#;
+
+    let ended = fixture.run_with(
+        &[("XDG_STATE_HOME", state.to_str().unwrap())],
+        &["run", "outer", "--", "sh", "-c", script],
+    );
+
+    assert_eq!(ended.code, 0, "{ended:?}");
+    assert!(state.join("fencelock/locks.db").exists());
 }
 
 #[test]
@@ -184,31 +194,4 @@ fn url_with_two_slashes_is_refused() {
     let ended = fixture.run(["ls", "--store", &url]);
 
     ended.assert_refused(64, &["invalid SQLite URL"]);
-}
-
-#[test]
-fn options_in_a_configuration_file_stay_in_the_name_with_a_warning() {
-    let fixture = Fixture::new();
-    fixture.write("fencelock.toml", "store = \"sqlite:locks.db?mode=rwc\"\n");
-    let file = fixture.path("locks.db?mode=rwc");
-
-    let ended = fixture.run(RUN);
-
-    assert_eq!(ended.code, 0);
-    ended.assert_one_line(&["warning: ", &format!("{file:?}"), "stop all clients"]);
-    assert!(file.exists());
-}
-
-#[test]
-fn url_warning_stays_out_of_json_and_obeys_quiet() {
-    let fixture = Fixture::new();
-    let url = dotted_url(&fixture);
-
-    let json = fixture.run(["acquire", "one", "--json", "--store", &url]);
-    let quiet = fixture.run(["acquire", "two", "--quiet", "--store", &url]);
-
-    assert_eq!(json.objects().len(), 1);
-    json.assert_one_line(&["three slashes"]);
-    assert_eq!(quiet.code, 0);
-    assert_eq!(quiet.stderr, "");
 }
