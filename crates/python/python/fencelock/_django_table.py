@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import functools
-import logging
 import re
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
@@ -42,7 +40,7 @@ _ENDED = "fencelock_ended"
 """The attribute of an instance's `_state` that has its key once its block has ended."""
 
 _PARTLY_LOCKED = "fencelock_partly_locked"
-"""The attribute of an instance's `_state` that says whether its block leaves a table unlocked."""
+"""The attribute of an instance's `_state` that has its key if its block leaves a table unlocked."""
 
 
 class _CatalogSQL(RawSQL):
@@ -146,7 +144,8 @@ class Table(Generic[M]):
             row: M = locking.get(_is_row(key))
 
         setattr(row._state, _ALIAS, self._alias)
-        setattr(row._state, _PARTLY_LOCKED, self._is_partly_locked(row))
+        if self._is_partly_locked(row):
+            setattr(row._state, _PARTLY_LOCKED, row.pk)
         return row
 
     def flush(self) -> None:
@@ -238,23 +237,21 @@ def _check_save(
             f"of its `fenced` block; call `save(using={alias!r})`"
         )
 
-    ended = getattr(instance._state, _ENDED, None)
-    # With another key, the instance is saved as another row.
-    if ended is not None and ended == instance.pk:
+    if _is_marked(instance, _ENDED):
         raise _fencing.saved_outside_block(instance)
 
-    is_partly_locked = alias is not None and getattr(instance._state, _PARTLY_LOCKED, False)
-    if is_partly_locked and update_fields is None:
-        _warn_once_of_unlocked_table(instance._meta.label)
+    if update_fields is None and _is_marked(instance, _PARTLY_LOCKED):
+        raise RuntimeError(
+            f"`save()` would write a table of {instance._meta.label} that `fenced` does not lock, "
+            "and could undo another transaction's change; name the fields that you changed in "
+            "`update_fields`"
+        )
 
 
-@functools.cache
-def _warn_once_of_unlocked_table(model: str) -> None:
-    logging.getLogger("fencelock").warning(
-        "`save()` writes a table of %s that `fenced` does not lock, so it can undo another "
-        "transaction's change; name only the fields that you changed in `update_fields`",
-        model,
-    )
+def _is_marked(instance: Model, attribute: str) -> bool:
+    key = getattr(instance._state, attribute, None)
+    # With another key, the instance is saved as another row.
+    return key is not None and key == instance.pk
 
 
 # This covers every model, because a cached instance can come from another process's block.

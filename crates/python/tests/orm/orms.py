@@ -89,8 +89,8 @@ class Django(Orm):
     def read(self) -> object:
         return self.get(self.models.Account, 1)
 
-    def save(self, row: object) -> None:
-        row.save()
+    def save(self, row: object, fields: list[str] | None = None) -> None:
+        row.save(update_fields=fields)
 
     def delete(self, row: object) -> None:
         row.delete()
@@ -150,8 +150,8 @@ class SqlAlchemy(Orm):
         self.commit()
         return account
 
-    def save(self, row: object) -> None:
-        """Leaves the flush to the block, or to `commit`."""
+    def save(self, row: object, fields: list[str] | None = None) -> None:
+        """Leaves the flush, which finds the changed fields itself, to the block or to `commit`."""
         if row not in self.session:
             self.call(self.session.merge, row)
 

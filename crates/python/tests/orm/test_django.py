@@ -50,6 +50,14 @@ def test_manual_transactions_are_refused(orm: Orm, held: Guard) -> None:
         orm.withdraw(held)
 
 
+def test_commit_inside_is_refused(orm: Orm, db: Database, held: Guard) -> None:
+    with pytest.raises(transaction.TransactionManagementError), fenced(held, Account, 1) as account:
+        orm.debit(account)
+        transaction.commit()
+
+    assert db.balance() == 100
+
+
 def test_block_works_in_a_test_case(orm: Orm, db: Database, held: Guard) -> None:
     class Case(django.test.TestCase):
         def test(self) -> None:

@@ -1,17 +1,17 @@
 """Rows that span several tables. `Customer` has the fence, a parent and two descendants."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 
 import pytest
 
 from fencelock import Guard
-from fencelock._django_table import _warn_once_of_unlocked_table
 from support import eventually
 
 from .database import Database
 from .holders import in_two_threads, refused
 from .marks import MARIADB, POSTGRES, on, using
-from .orms import OPERATIONAL_ERRORS, Orm
+from .orms import Orm
 
 TABLES = ["person", "customer", "member", "patron"]
 
@@ -22,11 +22,6 @@ def patron(db: Database) -> None:
     db.run("INSERT INTO customer VALUES (1, 100, 0)")
     db.run("INSERT INTO member VALUES (1, 0)")
     db.run("INSERT INTO patron VALUES (1)")
-
-
-@pytest.fixture(autouse=True)
-def forget_warnings() -> None:
-    _warn_once_of_unlocked_table.cache_clear()
 
 
 def locked_tables(db: Database) -> list[str]:
@@ -108,11 +103,10 @@ def test_save_with_update_fields_neither_awaits_nor_undoes_a_change(
         ("AnyCustomer", TABLES[:3]),
     ],
 )
-def test_plain_save_warns_once_if_it_writes_an_unlocked_table(
+def test_plain_save_is_refused_if_it_writes_an_unlocked_table(
     orm: Orm,
     db: Database,
     held: Guard,
-    caplog: pytest.LogCaptureFixture,
     model: str,
     tables_with_fields: list[str],
 ) -> None:
@@ -120,12 +114,18 @@ def test_plain_save_warns_once_if_it_writes_an_unlocked_table(
         is_exposed = any(db.is_unlocked(table) for table in tables_with_fields)
 
         row.save(update_fields=["balance"])
-        assert "update_fields" not in caplog.text
+        with pytest.raises(RuntimeError, match="update_fields") if is_exposed else nullcontext():
+            row.save()
 
-        row.save()
-        row.save()
 
-    assert caplog.text.count("update_fields") == int(is_exposed)
+@using("django")
+def test_row_can_be_saved_as_a_new_one(orm: Orm, db: Database, held: Guard) -> None:
+    with orm.fenced(held, orm.models.Customer, 1) as customer:
+        customer.id = 2
+        customer.pk = 2
+        customer.save()
+
+    assert db.run("SELECT balance FROM customer") == [100, 100]
 
 
 def test_polymorphic_model_can_be_fenced(orm: Orm, db: Database, held: Guard) -> None:
@@ -158,25 +158,6 @@ def test_parent_can_have_a_schema_in_its_name(orm: Orm, db: Database, held: Guar
 
 
 @on(POSTGRES)
-@using("django")
-@pytest.mark.parametrize("level", ["repeatable read", "serializable"])
-def test_stricter_level_protects_a_parent_without_a_lock(
-    orm: Orm, db: Database, held: Guard, level: str
-) -> None:
-    orm.execute(f"SET default_transaction_isolation = '{level}'")
-
-    with (
-        pytest.raises(OPERATIONAL_ERRORS, match="could not serialize"),
-        orm.fenced(held, orm.models.Customer, 1) as customer,
-    ):
-        assert locked_tables(db) == ["customer"]
-        db.run("UPDATE person SET password = 7")
-        orm.debit(customer)
-
-    assert db.run("SELECT password FROM person") == [7]
-
-
-@on(POSTGRES)
 def test_outdated_holder_is_refused_without_waiting(orm: Orm, db: Database, held: Guard) -> None:
     with orm.fenced(held, orm.models.Patron, 1):
         pass
@@ -199,7 +180,8 @@ def test_blocks_on_a_parent_and_its_descendant_do_not_deadlock(
         model = own.models.Customer if number == 1 else own.models.Patron
         for _ in range(20):
             with own.fenced(held, model, 1) as customer:
-                own.debit(customer)
+                customer.balance -= 1
+                own.save(customer, ["balance"])
 
     with orm.fenced(held, orm.models.Customer, 1):
         pass  # Only a guard's later blocks may overlap.

@@ -2,6 +2,7 @@
 
 import copy
 import pickle
+from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, nullcontext
 from unittest import mock
 
@@ -110,15 +111,69 @@ def test_reading_an_expired_row_between_blocks_is_reported(orm: Orm, held: Guard
 
 
 @both
-@pytest.mark.parametrize(("end", "balance"), [("commit", 99), ("rollback", 100), ("close", 100)])
+@pytest.mark.parametrize("end", ["rollback", "close"])
 def test_ending_the_transaction_inside_is_reported(
-    orm: Orm, db: Database, held: Guard, end: str, balance: int
+    orm: Orm, db: Database, held: Guard, end: str
 ) -> None:
     with pytest.raises(sa.exc.InvalidRequestError), orm.fenced(held, Account, 1) as account:
         account.balance -= 1
         orm.call(getattr(orm.session, end))
 
-    assert db.balance() == balance
+    assert db.balance() == 100
+
+
+def commit_in_savepoint(session: Session) -> None:
+    session.begin_nested()
+    session.commit()
+
+
+def commit_connection(session: Session) -> None:
+    session.flush()
+    session.connection().commit()
+
+
+with_each_commit = pytest.mark.parametrize(
+    "commit", [Session.commit, commit_in_savepoint, commit_connection]
+)
+
+
+@both
+@with_each_commit
+def test_commit_inside_is_refused_so_a_retry_applies_once(
+    orm: Orm, db: Database, held: Guard, commit: Callable
+) -> None:
+    with pytest.raises(RuntimeError, match="flush"), orm.fenced(held, Account, 1) as account:
+        account.balance -= 1
+        orm.call(commit, orm.session)
+    assert db.balance() == 100
+
+    orm.withdraw(held)
+    assert db.balance() == 99
+
+
+@with_each_commit
+def test_refused_commit_leaves_nothing_on_the_sessions_own_connection(
+    db: Database, held: Guard, commit: Callable
+) -> None:
+    with db.engine.connect() as connection, Session(connection) as session:
+        with pytest.raises(RuntimeError, match="flush"), fenced(held, session, Account, 1) as row:
+            row.balance -= 1
+            commit(session)
+
+        session.execute(sa.text("SELECT 1"))
+        session.commit()
+
+    assert db.balance() == 100
+
+
+@both
+def test_savepoint_inside_works(orm: Orm, db: Database, held: Guard) -> None:
+    with orm.fenced(held, Account, 1) as account:
+        savepoint = orm.call(orm.session.begin_nested)
+        account.balance -= 1
+        orm.call(savepoint.commit)
+
+    assert db.balance() == 99
 
 
 @both
