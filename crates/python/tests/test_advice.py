@@ -1,8 +1,6 @@
 """Errors and warnings give advice that a Python program can follow."""
 
 import asyncio
-import inspect
-import logging
 from collections.abc import AsyncIterator
 from contextlib import aclosing
 from pathlib import Path
@@ -97,22 +95,11 @@ def test_aclosing_ends_the_block_of_a_generator(locks: Client, name: str) -> Non
 
 
 @pytest.mark.parametrize("if_busy", ["wait", "raise", "skip"])
-def test_testing_a_decorator_warns_once(if_busy: str, caplog: pytest.LogCaptureFixture) -> None:
-    def warnings() -> list[logging.LogRecord]:
-        return [record for record in caplog.records if "50% job" in record.getMessage()]
+def test_decorator_is_not_a_condition(if_busy: str) -> None:
+    decorator = fencelock.connect("memory:").locked("job", if_busy=if_busy)
 
-    decorator = fencelock.connect("memory:").locked("50% job", if_busy=if_busy)
-    assert decorator(lambda: "ran")() == "ran"
-    assert decorator is not None
-    assert not warnings()
-
-    line = inspect.currentframe().f_lineno + 1
-    assert decorator
-    assert decorator
-    [record] = warnings()
-    assert (record.name, record.levelno) == ("fencelock", logging.WARNING)
-    assert (record.pathname, record.lineno) == (__file__, line)
-    assert "`inspect`" in record.getMessage()
+    with pytest.raises(TypeError, match="use `inspect`"):
+        bool(decorator)
     assert decorator(function=lambda: "ran")() == "ran"
 
 

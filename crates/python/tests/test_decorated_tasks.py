@@ -52,33 +52,32 @@ with_each_queue = pytest.mark.parametrize(
 
 @pytest.fixture
 def report(name: str) -> Callable:
-    def work() -> None: ...
+    def work() -> str:
+        return "ran"
 
-    work.__qualname__ = name  # A process warns once of each name.
+    work.__qualname__ = name
     return work
 
 
 @with_each_queue
-def test_locked_above_a_task_warns_once(
-    register: Callable, report: Callable, name: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    locks = fencelock.connect("memory:")
+def test_locked_above_a_task_is_refused(register: Callable, report: Callable, name: str) -> None:
+    locked = fencelock.connect("memory:").locked("nightly")
     task = register(report)
 
-    locks.locked("nightly")(task)
-    locks.locked("nightly")(task)
-
-    assert caplog.text.count("put `locked` below") == 1
-    assert f"task `{__name__}.{name}`" in caplog.text
+    with pytest.raises(TypeError, match=f"task `{__name__}.{name}`.*put `locked` below"):
+        locked(task)
 
 
-@with_each_queue
-def test_locked_below_a_task_is_quiet(
-    register: Callable, report: Callable, caplog: pytest.LogCaptureFixture
-) -> None:
-    register(fencelock.connect("memory:").locked("nightly")(report))
+@pytest.mark.parametrize("register", [celery_task, celery_shared_task, dramatiq_actor])
+def test_locked_below_a_task_has_the_lock(register: Callable) -> None:
+    locks = fencelock.connect("memory:")
 
-    assert "put `locked` below" not in caplog.text
+    @register
+    @locks.locked("nightly")
+    def is_locked() -> bool:
+        return locks.inspect("nightly") is not None
+
+    assert is_locked()
 
 
 class AirflowTask:
@@ -88,7 +87,8 @@ class AirflowTask:
         self.function = function
         functools.update_wrapper(self, function)
 
-    def __call__(self) -> None: ...
+    def __call__(self) -> object:
+        return self.function()
 
 
 @pytest.fixture(params=["airflow.decorators.base", "airflow.sdk.bases.decorator"], ids=["2", "3"])
@@ -100,40 +100,25 @@ def airflow(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.usefixtures("airflow")
-def test_locked_above_an_airflow_task_warns(
-    report: Callable, name: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    fencelock.connect("memory:").locked("nightly")(AirflowTask(report))
+def test_locked_above_an_airflow_task_is_refused(report: Callable, name: str) -> None:
+    locked = fencelock.connect("memory:").locked("nightly")
 
-    assert f"task `{__name__}.{name}`, which workers run without the lock" in caplog.text
+    with pytest.raises(TypeError, match=f"task `{__name__}.{name}`"):
+        locked(AirflowTask(report))
 
 
 @pytest.mark.usefixtures("airflow")
-def test_locked_below_an_airflow_task_is_quiet(
-    report: Callable, caplog: pytest.LogCaptureFixture
-) -> None:
-    AirflowTask(fencelock.connect("memory:").locked("nightly")(report))
+def test_locked_below_an_airflow_task_works(report: Callable) -> None:
+    task = AirflowTask(fencelock.connect("memory:").locked("nightly")(report))
 
-    assert not caplog.records
+    assert task() == "ran"
 
 
-def test_renamed_airflow_class_costs_only_the_warning(
-    airflow: types.ModuleType, report: Callable, caplog: pytest.LogCaptureFixture
+def test_renamed_airflow_class_costs_only_the_check(
+    airflow: types.ModuleType, report: Callable
 ) -> None:
     del airflow._TaskDecorator
 
     locked = fencelock.connect("memory:").locked("nightly")(AirflowTask(report))
-    locked()
 
-    assert not caplog.records
-
-
-def test_direct_call_of_a_wrapped_task_still_has_the_lock() -> None:
-    locks = fencelock.connect("memory:")
-
-    @locks.locked("nightly")
-    @celery_task
-    def is_locked() -> bool:
-        return locks.inspect("nightly") is not None
-
-    assert is_locked()
+    assert locked() == "ran"

@@ -332,7 +332,7 @@ def test_name_must_be_the_same_in_every_process(locks: Client, wrap: Callable) -
             return "named"
 
     call = wrap(locks.locked("{order}"), lambda: "ran")
-    order, cycle = make_dataclass("Order", ["items"]), []
+    order, cycle = make_dataclass("Order", ["items"], frozen=True), []
     cycle.append(cycle)
     for unstable in ({"a", "b"}, frozenset("ab"), [object()], (1, [Named()]), {1: {2}}, order({1})):
         with pytest.raises(TypeError, match="another lock"):

@@ -1,8 +1,10 @@
 """`fencelock.testing`, mocks, and test runners that import the package again."""
 
 import asyncio
+import copy
 import os
 import sys
+from collections.abc import Callable
 from unittest import mock
 
 import pytest
@@ -22,6 +24,18 @@ def test_replicas_compete_on_one_thread() -> None:
             locks.semaphore("b", 1, wait=0.01).acquire()
         assert TestStore().client().inspect("a") is None
     assert locks.inspect("a") is None
+
+
+@pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy])
+def test_patch_covers_copies_of_a_client_and_its_locks(duplicate: Callable) -> None:
+    store = TestStore()
+    locks = fencelock.connect("memory:")
+    earlier = duplicate(locks)
+
+    with store.patch(locks), store.hold("a"):
+        assert earlier.lock("a").try_acquire() is None
+        assert duplicate(locks).lock("a").try_acquire() is None
+        assert duplicate(locks.lock("a")).try_acquire() is None
 
 
 def test_lose_ends_a_lock_at_once() -> None:

@@ -127,8 +127,9 @@ class Client(_native.Client):
     - `Client.locked` makes a function or coroutine run under a mutex.
     - `Client.inspect` and `Client.details` describe a lock's holders and waiters.
 
-    Threads, event loops and child processes can share a client. A forked child, or a process that
-    unpickles it, opens connections of its own. A pickle includes the password or its function.
+    Threads, event loops and child processes can share a client, and a copy is the same client.
+    A forked child, or a process that unpickles it, opens connections of its own.
+    A pickle includes the password or its function.
     Each unpickled client has its own connection, so passing one to every Dask task can fill a
     PostgreSQL server. Create the client in a module that the workers import instead.
 
@@ -322,8 +323,7 @@ class Client(_native.Client):
     def locked(self, name: Name, *, if_busy: str = "wait", **options: Unpack[_LockOptions]) -> Any:
         """Returns a decorator that runs each call of a function or coroutine under a mutex.
 
-        To find out whether a lock is held, use `inspect`. A decorator is always true, so testing it
-        with `if` logs a warning.
+        To find out whether a lock is held, use `inspect`.
 
         The call behaves as if its body were in `with` or `async with`. Use those directly in a
         generator, or if the work needs its guard for the fencing token or to check for a loss.
@@ -338,9 +338,9 @@ class Client(_native.Client):
 
         The order of decorators matters:
 
-        - Put `locked` below one that registers the function, such as `@app.post` or `@app.task`.
-          Above it, the framework calls the function without the lock. A warning is logged only
-          for a task of Airflow, Celery, Dramatiq or Huey.
+        - Put `locked` below one that registers the function. Above a task of Airflow, Celery,
+          Dramatiq or Huey, it raises `TypeError`. It cannot detect other frameworks: above a web
+          route such as `@app.post`, the function is called without the lock.
         - Above one that supplies an argument, such as a session, pass the name's fields by keyword,
           or name the lock with a function. A positional argument is matched with the wrong
           parameter there, which can lock the wrong name without any error.
@@ -356,7 +356,8 @@ class Client(_native.Client):
         Args:
             name: A format string whose fields are parameters or keyword arguments, such as
                 `"order:{order.id}"`, or a function that takes the call's arguments and returns the
-                name.
+                name. A call raises `TypeError` if a field can print differently for the same thing,
+                as a set, a model or a mutable dataclass can.
             if_busy: `"wait"` waits, `"raise"` raises `Busy`, and `"skip"` returns `None`. The last
                 two make one attempt unless `wait` is given. An outage raises `Unavailable`, unless
                 it begins in about the last 1.5 s of a wait for a busy lock.
@@ -447,6 +448,12 @@ class Client(_native.Client):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close_async()
+
+    def __copy__(self) -> Self:
+        return self
+
+    def __deepcopy__(self, _memo: object) -> Self:
+        return self
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self._settings,)

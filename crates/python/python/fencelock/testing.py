@@ -53,7 +53,7 @@ class TestStore:
         """Makes an existing client use this store during the block.
 
         This includes the lock objects and decorators that the client has already created, so it
-        suits a client at module level. A copy of the client still uses the real store.
+        suits a client at module level.
         """
         if client in self._connections:
             raise ValueError("the client already uses this test store")
