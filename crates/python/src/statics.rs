@@ -41,6 +41,9 @@ pub(crate) fn initialise(py: Python<'_>, _settings: Settings, _options: Options)
     class.qualname()?;
     py.get_type::<PySequence>();
 
+    // This recognises an exception group.
+    class.mro();
+
     // This call fails on purpose, because the error for a wrong argument has statics too.
     let takes_a_dict = wrap_pyfunction!(package::share_errors, py)?;
     let _wrong_argument = takes_a_dict.call1((py.None(),));

@@ -89,7 +89,7 @@ def test_loss_in_a_blocking_step_leaves_no_cancellation(locks: Client, name: str
 
 def test_outside_cancellation_stays_a_cancellation(locks: Client, name: str) -> None:
     async def hold(inside: asyncio.Event) -> None:
-        async with locks.lock(name, ttl=LONG_TTL):
+        async with locks.lock(name, ttl=LONG_TTL, hold_after_cancel=0):
             inside.set()
             await asyncio.sleep(LONG_TTL)
 

@@ -105,7 +105,10 @@ def test_nesting_is_detected_in_a_greenlet(lock: Lock) -> None:
         greenlet(nest).switch()
 
 
-def test_abandoned_greenlet_is_collected_and_releases_its_lock(lock: Lock) -> None:
+def test_abandoned_greenlet_is_collected_and_releases_its_lock() -> None:
+    # Collection kills a greenlet, which cancels its work.
+    lock = fencelock.connect("memory:").lock("job", hold_after_cancel=0)
+
     def hold() -> None:
         with lock:
             getcurrent().parent.switch()

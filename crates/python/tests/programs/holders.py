@@ -58,7 +58,7 @@ def wait(url: str, name: str, style: str) -> None:
 
 
 def interrupt_repeatedly(url: str, name: str) -> None:
-    lock = connect(url).lock(name, ttl=LONG_TTL)
+    lock = connect(url).lock(name, ttl=LONG_TTL, hold_after_cancel=0)
     other = connect(url).lock(name, wait=LIMIT)
     signal.signal(signal.SIGALRM, signal.default_int_handler)
 
