@@ -18,6 +18,7 @@
 mod class;
 mod doubt;
 mod exit;
+mod in_flight;
 mod job;
 mod jobs;
 mod leases;
@@ -76,6 +77,7 @@ pub(crate) struct Keeper {
     renewals: AtomicU64,
     pub(crate) pending_releases: Arc<PendingReleases>,
     pub(crate) failed_releases: Arc<FailedReleases>,
+    pub(crate) renewals_in_flight: in_flight::RenewalsInFlight,
 }
 
 /// The value of [`State::awaited_by_close`] that covers no job.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fencelock_core::{LossReason, Moment, RenewRequest, RenewalSchedule, Renewed};
 use fencelock_store::{StoreError, rt};
 
-use super::{leases::Due, slab::LeaseRef, timers::Timer};
+use super::{in_flight::InFlight, leases::Due, slab::LeaseRef, timers::Timer};
 use crate::{
     engine::context::{Context, Response, loss_reason},
     lease::{LeaseCell, Patience, Renewal, Step, Timing},
@@ -19,6 +19,7 @@ pub(super) struct Batch {
     requests: Vec<RenewRequest>,
     patience: Patience,
     completion: Completion,
+    _in_flight: InFlight,
 }
 
 /// Reports the end of a batch to the keeper on drop.
@@ -36,6 +37,10 @@ impl Batch {
         let timings = Vec::new();
         let mut completion =
             Completion { context: Arc::clone(context), batch_class: due.batch_class, timings };
+
+        // This precedes the steps, so that a release either finds the batch or keeps its lease out.
+        let tokens = due.leases.iter().map(|kept| kept.cell.info.token).collect();
+        let in_flight = context.keeper.renewals_in_flight.add(tokens);
 
         let mut leases = Vec::with_capacity(due.leases.len());
         let mut requests = Vec::with_capacity(due.leases.len());
@@ -58,7 +63,7 @@ impl Batch {
 
         // There is no batch unless a lease needs a renewal.
         let patience = patience?;
-        Some(Self { leases, requests, patience, completion })
+        Some(Self { leases, requests, patience, completion, _in_flight: in_flight })
     }
 
     pub(super) async fn run(mut self) {

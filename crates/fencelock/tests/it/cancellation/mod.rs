@@ -5,6 +5,7 @@ mod cluster;
 mod guards;
 mod hand_off;
 mod kept;
+mod late_renewal;
 mod mutex;
 mod queue;
 mod quorum;
