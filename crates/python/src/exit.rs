@@ -3,7 +3,7 @@
 use std::{
     sync::{
         OnceLock,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread,
     time::{Duration, Instant},
@@ -11,7 +11,7 @@ use std::{
 
 use pyo3::prelude::*;
 
-use crate::{caller::ThreadId, log, process::Process};
+use crate::{caller::ThreadId, interruption, log, process::Process};
 
 /// How long the exit waits for other threads to return from Python code.
 const LIMIT: Duration = Duration::from_secs(2);
@@ -22,6 +22,13 @@ pub(crate) struct Exit {
     calls: AtomicUsize,
     /// The thread that is shutting down the interpreter. No other may call Python code any more.
     thread: OnceLock<ThreadId>,
+    /// Whether an uncaught interruption, such as Ctrl-C, has ended the program.
+    is_interrupted: AtomicBool,
+}
+
+/// Returns whether the work under the remaining locks was interrupted by what ended the program.
+pub(crate) fn is_interrupted() -> bool {
+    Process::find().is_some_and(|process| process.exit.is_interrupted.load(Ordering::Relaxed))
 }
 
 pub(crate) fn has_begun(py: Python<'_>) -> bool {
@@ -52,6 +59,12 @@ pub(crate) fn prepare_exit(py: Python<'_>) -> PyResult<()> {
     let process = Process::current(py);
     process.exit.thread.get_or_init(ThreadId::current);
     process.log.stop_forwarding();
+
+    // The interpreter clears this before it drops the guards.
+    if let Ok(uncaught) = py.import("sys")?.getattr("last_value") {
+        let is_interrupted = interruption::is_in_chain(&uncaught, None);
+        process.exit.is_interrupted.store(is_interrupted, Ordering::Relaxed);
+    }
 
     let start = Instant::now();
     while process.exit.calls.load(Ordering::Relaxed) > 0 && start.elapsed() < LIMIT {

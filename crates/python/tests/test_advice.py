@@ -10,7 +10,7 @@ import pytest
 import fencelock
 from fencelock import Client
 from servers import redis_server
-from support import COMMAND_LINE, LIMIT, LONG_TTL, eventually, run
+from support import COMMAND_LINE, LIMIT, eventually, run
 
 
 def test_other_limit_names_the_command(url: str, locks: Client, other: Client, name: str) -> None:
@@ -63,18 +63,6 @@ def test_joined_urls_that_are_also_one_url_only_warn(
         assert "as a list" not in caplog.text
     with fencelock.connect(f"redis+unix://{tmp_path}/a.sock redis+unix://{tmp_path}/b.sock"):
         assert "as a list" in caplog.text
-
-
-def test_discarded_guard_names_min_hold(
-    locks: Client, name: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    locks.lock(f"{name}:kept", min_hold=LONG_TTL).acquire().release()
-    assert f"{name}:kept" not in caplog.text
-
-    locks.lock(name).acquire()
-    assert any(name in message and "`min_hold`" in message for message in caplog.messages)
-    eventually(lambda: locks.inspect(name) is None)
-    assert locks.inspect(f"{name}:kept")
 
 
 def test_aclosing_ends_the_block_of_a_generator(locks: Client, name: str) -> None:

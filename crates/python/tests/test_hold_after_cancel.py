@@ -323,3 +323,14 @@ def test_lock_stays_held_after_its_process_exits(
         assert process.wait(LIMIT) != 0
 
     assert LIMIT < locks.inspect(name).remaining < LONG_TTL / 2
+
+
+@pytest.mark.parametrize("is_dropped", [True, False])
+def test_uncaught_ctrl_c_keeps_the_lock_of_a_guard_without_a_block(
+    is_dropped: bool, url: str, name: str, locks: Client
+) -> None:
+    command = program("interrupted", "ctrl_c_without_block", url, name, is_dropped)
+    with started(command, stderr=subprocess.DEVNULL) as process:
+        assert process.wait(LIMIT) != 0
+
+    assert LIMIT < locks.inspect(name).remaining < LONG_TTL / 2

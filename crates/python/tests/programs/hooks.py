@@ -10,7 +10,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import fencelock
@@ -137,10 +137,10 @@ def discard_guard(locks: fencelock.Client, name: str) -> None:
 
     locks.lock(name, max_hold=0.5).acquire()
     gc.collect()
-    logger.removeFilter(warnings.append)
 
     assert any("garbage-collected" in record.getMessage() for record in warnings)
-    eventually(lambda: locks.inspect(name) is None)
+    eventually(lambda: any("hold limit" in record.getMessage() for record in warnings))
+    logger.removeFilter(warnings.append)
 
 
 def use_test_store(locks: fencelock.Client, name: str) -> None:
@@ -237,7 +237,9 @@ def time_last_drop(url: str, server: int, name: str) -> None:
         os.kill(server, signal.SIGSTOP)
 
         start = time.monotonic()
-        kept.clear()
+        # Only an exception can discard a guard so that its lock is released.
+        with suppress(IndexError):
+            print(kept.pop(), kept.pop())
         print(time.monotonic() - start)
 
     in_exit_handler(prepare, hook)
