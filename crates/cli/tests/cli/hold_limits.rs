@@ -199,3 +199,15 @@ fn limits_are_read_from_variables_and_files() {
     let ended = fixture.run_with(&from, &words);
     assert_eq!(ended.code, 79, "{ended:?}");
 }
+
+#[test]
+fn busy_message_says_when_a_lock_that_is_not_renewed_ends() {
+    let fixture = Fixture::new();
+    let renewed = fixture.run(["run", "other", "-c", "fencelock run other --no-wait -- true"]);
+    fixture.run(["run", "job", "--min-hold", "10m", "--", "true"]);
+
+    let left = fixture.run(["run", "job", "--no-wait", "--", "true"]);
+
+    left.assert_one_line(&["is no longer renewed and expires in 9m"]);
+    assert!(!renewed.stderr.contains("expires"), "{renewed:?}");
+}

@@ -11,6 +11,14 @@ pub(super) fn check(url: &str, path: &str) -> Result<(), Error> {
     let file = &path[..options.unwrap_or(path.len())];
 
     let has_three_slashes = url.strip_suffix(path).is_some_and(|start| start.ends_with("//"));
+    if has_three_slashes && file == "/:memory:" {
+        return Err(Error::config(
+            "invalid SQLite URL; for locks within one process, write memory:",
+        ));
+    }
+    if has_three_slashes && file.starts_with("/~") {
+        return Err(Error::config("invalid SQLite URL: `~` is not expanded; use an absolute path"));
+    }
     if has_three_slashes
         && let Some(relative) = file.strip_prefix('/')
         && looks_relative(relative)
@@ -27,7 +35,7 @@ pub(super) fn check(url: &str, path: &str) -> Result<(), Error> {
     if options.is_some() {
         return Err(Error::config(format!(
             "invalid SQLite URL: it takes no options; write {:?}, so that every client has the \
-             same file",
+             same file; if a file has the options in its name, first stop its clients and rename it",
             format!("sqlite:{file}"),
         )));
     }
@@ -87,6 +95,17 @@ mod tests {
             assert!(message.contains(&format!("{spelling:?}")), "{message}");
             assert!(!message.contains("secret"), "{message}");
             check_url(spelling).expect(spelling);
+        }
+    }
+
+    #[test]
+    fn url_without_another_spelling_is_refused_with_a_remedy() {
+        for (url, remedy) in
+            [("sqlite:///:memory:", "write memory:"), ("sqlite:///~/a.db", "absolute")]
+        {
+            let message = check_url(url).expect_err(url).to_string();
+
+            assert!(message.contains(remedy), "{message}");
         }
     }
 

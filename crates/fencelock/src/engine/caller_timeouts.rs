@@ -61,10 +61,8 @@ impl CallerTimeouts {
     }
 
     /// Records that a call was cancelled during its work, and so keeps the lock.
-    ///
-    /// The next waiter is then about to give up too, so one such turn can renew a backlog for ever.
     pub(crate) fn interrupted(&self, names: &Names, now: Moment) {
-        self.each(names, now, |backlog| backlog.turns = Turns::Inferred);
+        self.each(names, now, |backlog| backlog.interrupted(now));
     }
 
     fn each(&self, names: &Names, now: Moment, mut visit: impl FnMut(&mut Backlog)) {
@@ -196,6 +194,8 @@ struct Backlog {
     calls: [Cancelled; 4],
     /// The last cancellation or, once the timeout is inferred, the last grant.
     seen: Moment,
+    /// How long the last granted call was queued.
+    last_wait: Duration,
     turns: Turns,
 }
 
@@ -213,7 +213,7 @@ enum Turns {
 
 impl Backlog {
     const fn new(call: Cancelled, now: Moment) -> Self {
-        Self { calls: [call; 4], seen: now, turns: Turns::Used }
+        Self { calls: [call; 4], seen: now, last_wait: Duration::ZERO, turns: Turns::Used }
     }
 
     /// Returns the longest wait, because calls are also cancelled early for other reasons.
@@ -266,7 +266,19 @@ impl Backlog {
         };
     }
 
+    /// If the holder has spent most of its timeout in the queue, the next waiter is about to give up
+    /// too. One such turn can then renew a backlog for ever.
+    fn interrupted(&mut self, now: Moment) {
+        if self.last_wait >= self.timeout() / 2 {
+            self.turns = Turns::Inferred;
+        } else {
+            self.wasted(now);
+        }
+    }
+
     fn granted(&mut self, queued: Duration, now: Moment) {
+        self.last_wait = queued;
+
         let is_long = queued >= self.timeout() / 8;
         match &mut self.turns {
             Turns::Wasted { excess, .. } if *excess > 1 => *excess -= 1,
@@ -294,6 +306,7 @@ mod tests {
                     backlog.wasted(now);
                 }
                 "timeout" => backlog.cancelled(after(TIMEOUT), now),
+                "interrupted" => backlog.interrupted(now),
                 "abort" => backlog.cancelled(after(TIMEOUT / 4), now),
                 "late" => backlog.cancelled(after(TIMEOUT * 50), now),
                 "slow" => backlog.granted(TIMEOUT / 4 * 3, now),
@@ -310,6 +323,9 @@ mod tests {
         for (events, expected) in [
             ("timeout timeout timeout timeout timeout timeout", None),
             ("wasted wasted wasted wasted", None),
+            ("timeout interrupted", None),
+            ("timeout fast interrupted", None),
+            ("timeout slow interrupted", Some(TIMEOUT)),
             ("wasted timeout timeout timeout timeout wasted", None),
             ("wasted slow wasted slow wasted slow wasted", None),
             ("wasted wasted wasted wasted wasted", Some(TIMEOUT)),

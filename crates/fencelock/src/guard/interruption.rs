@@ -56,7 +56,9 @@ impl Held {
         }
 
         let now = self.context.clock.now();
-        let end = now.saturating_add(span).min(self.cell.store_end());
+        // `store_end` alone allows for a renewal that arrives as late as possible.
+        let expiry = self.cell.confirmed_at().saturating_add(self.cell.ttl().as_duration());
+        let end = now.saturating_add(span).min(expiry).min(self.cell.store_end());
 
         self.cell.local.end_passing();
         self.cell.limits.keep_until(end);

@@ -59,7 +59,7 @@ use crate::{
 /// #     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(f).unwrap()
 /// # }
 /// ```
-#[must_use = "dropping the guard releases the lock"]
+#[must_use = "dropping the guard releases the lock; keep it in a variable, such as `_guard`"]
 #[clippy::has_significant_drop]
 pub struct Guard {
     context: Arc<Context>,

@@ -32,7 +32,7 @@ impl Guard {
     /// - The program waits for the task before it calls [`Client::close`](crate::Client::close) or
     ///   ends the runtime. A server's graceful shutdown does not, so use a task tracker. In
     ///   actix-web, spawn on the main runtime, because a worker's runtime ends at shutdown.
-    /// - The work needs no enclosing lock, because a cancelled caller still releases its own.
+    /// - The work needs no enclosing lock, because a cancelled caller's own lock still ends.
     ///
     /// The task inherits no `tracing` span or task-local value, and its result can go unread, so
     /// log errors inside it.

@@ -19,7 +19,8 @@ macro_rules! recoverable {
             ///
             /// # Cancel safety
             ///
-            /// Dropping the future drops the work or its result, and releases the lock.
+            /// Dropping the future drops the work or its result. The lock then ends as for
+            /// [`Mutex::run`](crate::Mutex::run).
             pub async fn $name<F, Fut, T>(
                 &self,
                 $($arg: $type,)?

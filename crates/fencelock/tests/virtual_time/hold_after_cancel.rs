@@ -18,7 +18,7 @@ use fencelock::{
     testing::TestStore,
 };
 use futures_util::{StreamExt as _, stream};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::primitives::{NAME, is_free, millis, secs, timed};
 
@@ -241,4 +241,18 @@ async fn backlog_drains_although_its_callers_time_out_during_their_work() {
     sleep(secs(3)).await;
 
     assert_eq!(served.load(Ordering::Relaxed), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewed_lease_still_limits_the_hold() {
+    let locks = TestStore::new().client();
+    let mutex = locks.mutex(NAME).ttl(secs(30)).hold_after_cancel(secs(120));
+
+    // The lease is renewed after ten seconds.
+    timeout(secs(11), mutex.run(hang)).await.expect_err("the work is cancelled");
+    let start = Instant::now();
+    locks.mutex(NAME).run(|_| async {}).await.unwrap();
+
+    assert!(start.elapsed() > secs(28), "{:?}", start.elapsed());
+    assert!(start.elapsed() < secs(30), "{:?}", start.elapsed());
 }

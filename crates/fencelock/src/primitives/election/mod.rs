@@ -231,7 +231,7 @@ impl Election {
     /// `shutdown` is polled by the same task as `work`, so a synchronous step delays it.
     ///
     /// To limit a term, wrap the work in `tokio::time::timeout` and return `Continue`. To limit a
-    /// shutdown, drop this future. Both can resign during a commit, so fence the leader's writes.
+    /// shutdown, drop this future. The first can resign during a commit, so fence the leader's writes.
     ///
     /// # Errors
     ///

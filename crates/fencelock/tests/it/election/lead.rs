@@ -153,7 +153,7 @@ async fn loss_cancels_the_work_and_campaigns_again() {
     assert!(terms.recv().await.unwrap() > second);
     assert_eq!(ends.all(), 2);
     leading.abort();
-    until("there is no leader", || !sim.is_held("job")).await;
+    sim.advance_until(secs(2), "there is no leader", || !sim.is_held("job")).await;
     assert_eq!(ends.all(), 3);
 }
 
@@ -179,7 +179,7 @@ async fn dropping_the_loop_drops_the_work_before_it_resigns() {
         assert!(sim.is_held("job"));
     }
     assert_eq!((ends.all(), ends.late()), (1, 0));
-    until("there is no leader", || !sim.is_held("job")).await;
+    sim.advance_until(secs(2), "there is no leader", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]

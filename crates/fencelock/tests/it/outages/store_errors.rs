@@ -133,8 +133,11 @@ async fn claim_follows_the_ttl_unless_it_is_set() {
         if let Some(claim) = claim {
             mutex = mutex.claim(secs(claim));
         }
-        let _guard = hand_off(&sim, mutex).await.await.unwrap().unwrap();
+
+        let waiter = hand_off(&sim, mutex).await;
+
         assert_eq!(sim.ttl_left("job"), secs(expected), "{ttl} {claim:?}");
+        waiter.abort();
     }
     assert!(Simulation::new().mutex("job").claim(millis(99)).lock().await.unwrap_err().is_config());
 }

@@ -144,7 +144,7 @@ async fn close_cancels_idle_work_and_releases_its_lock() {
     let store = MemoryStore::new();
     let other = Client::with_store(Arc::new(store.new_client()));
     let own = Client::with_store(Arc::new(store));
-    let job = own.mutex("job");
+    let job = own.mutex("job").hold_after_cancel(Duration::ZERO);
     let running = tokio::spawn(async move { job.run(|_| std::future::pending::<()>()).await });
     while !other.is_locked("job").await.unwrap() {
         tokio::task::yield_now().await;

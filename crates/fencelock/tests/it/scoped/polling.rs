@@ -143,6 +143,6 @@ async fn close_releases_only_after_the_work_is_dropped() {
         assert!(sim.is_held("job"), "{kind:?}");
         call.assert_lost(LossReason::Closed).await;
         within(closing).await;
-        until("the lock is released", || !sim.is_held("job")).await;
+        sim.advance_until(secs(2), "the lock is released", || !sim.is_held("job")).await;
     }
 }

@@ -243,7 +243,7 @@ async fn inner_stream_is_dropped_before_the_release() {
     assert_eq!(items.next().await.unwrap().unwrap(), 0);
     drop(items);
     assert!(was_held.load(Ordering::SeqCst), "the inner stream is dropped before the release");
-    until("the lock is free", || !sim.is_held("job")).await;
+    sim.advance_until(secs(2), "the lock is free", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]

@@ -169,7 +169,7 @@ async fn loss_cancels_scoped_work_of_every_type() {
         assert!(error.is_lost(), "{error}");
         until("nothing is left", || sim.keeper_counts() == (0, 0)).await;
     }
-    assert!(!sim.is_held("m"), "the parts that were not lost are released");
+    sim.advance_until(secs(2), "the other part is released", || !sim.is_held("m")).await;
 }
 
 #[tokio::test]
