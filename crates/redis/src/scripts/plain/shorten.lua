@@ -17,11 +17,11 @@ local most, ttl = 0, tonumber(ARGV[2])
 for i = 1, names do
   -- Looked at before it is moved: whoever may not look has changed nothing.
   local left = redis.call('PTTL', KEYS[i])
-  redis.call('PEXPIRE', KEYS[i], ttl, 'LT')
   -- A waiter's timer is still set to the old expiry.
   if KEYS[names + i] then
     wake(KEYS[names + i])
   end
+  redis.call('PEXPIRE', KEYS[i], ttl, 'LT')
   most = math.max(most, left >= 0 and left < ttl and left or ttl)
 end
 return most

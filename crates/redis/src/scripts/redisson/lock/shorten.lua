@@ -23,14 +23,14 @@ for i = 1, count do
   local left = redis.call('PTTL', at)
   local index = KEYS[i + 2 * count]
   local is_only_hold = owners[i] and redis.call('HLEN', index) == 1
+  local queue = KEYS[3 * count + i]
+  local first = queue and redis.call('LINDEX', queue, 0)
   if owners[i] then
     redis.call('PEXPIRE', at, ttl, 'LT')
   end
   if redis.call('HGET', KEYS[i], owners[i] or ARGV[2]) == '1' then
     redis.call('PEXPIRE', KEYS[i], ttl, 'LT')
     -- The waiters' timers are still set to the old expiry.
-    local queue = KEYS[3 * count + i]
-    local first = queue and redis.call('LINDEX', queue, 0)
     wake(ARGV[4], first and ARGV[4 + i] .. ':' .. first or ARGV[4 + i])
     -- Otherwise the next entry would take the change for another client's.
     if is_only_hold then
