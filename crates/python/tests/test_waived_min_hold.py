@@ -16,7 +16,9 @@ from held_executor import KINDS, HeldExecutor, check_nothing_ran, must_not_run
 from servers import Redis
 from support import LONG_TTL, eventually
 
-OPTIONS = {"ttl": 3, "progress_within": 0.1, "min_hold": LONG_TTL}
+# A client releases a lost lock only while the store may have it. After the one renewal that this
+# allows, that lasts for four seconds beyond the loss.
+OPTIONS = {"ttl": 6, "progress_within": 3.5, "min_hold": LONG_TTL}
 
 
 @pytest.fixture

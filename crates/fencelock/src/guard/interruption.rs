@@ -56,9 +56,7 @@ impl Held {
         }
 
         let now = self.context.clock.now();
-        // `store_end` alone allows for a renewal that arrives as late as possible.
-        let expiry = self.cell.confirmed_at().saturating_add(self.cell.ttl().as_duration());
-        let end = now.saturating_add(span).min(expiry).min(self.cell.store_end());
+        let end = now.saturating_add(span).min(self.cell.confirmed_end());
 
         self.cell.local.end_passing();
         self.cell.limits.keep_until(end);

@@ -80,6 +80,8 @@ pub(super) struct Tracked {
     pub(super) is_detaching: bool,
     /// The latest possible expiry in the store, including unanswered renewals.
     pub(super) store_end: Moment,
+    /// The latest possible expiry in the store, according to its replies alone.
+    pub(super) confirmed_end: Moment,
     /// The longest TTL that the acquire or any renewal has asked for.
     pub(super) longest_ttl: Ttl,
     /// The total of clock steps since the grant, and when the request that revealed the last one
@@ -152,6 +154,7 @@ impl LeaseCell {
                 renewal_error: None,
                 is_detaching: false,
                 store_end,
+                confirmed_end: store_end,
                 longest_ttl: ttl,
                 stepped: None,
                 shortenings: Shortenings::default(),
@@ -306,6 +309,11 @@ impl LeaseCell {
     /// Returns the latest possible expiry in the store, after which no clean-up is needed.
     pub(crate) fn store_end(&self) -> Moment {
         self.tracked().store_end
+    }
+
+    /// Works like [`Self::store_end`], but leaves out the renewals that have no reply.
+    pub(crate) fn confirmed_end(&self) -> Moment {
+        self.tracked().confirmed_end
     }
 
     /// Returns when the last request that confirmed the lease was sent.

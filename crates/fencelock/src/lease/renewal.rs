@@ -208,6 +208,7 @@ impl LeaseCell {
             tracked.last_try = None;
             tracked.tries = 0;
             tracked.renewal_error = None;
+            tracked.confirmed_end = tracked.confirmed_end.max(store_end(self.drift, left, now));
 
             let trusted = tracked.trusted_part(left, sent);
             if trusted < Ttl::MIN.as_duration() {

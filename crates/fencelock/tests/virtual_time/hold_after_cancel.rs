@@ -256,3 +256,20 @@ async fn renewed_lease_still_limits_the_hold() {
     assert!(start.elapsed() > secs(28), "{:?}", start.elapsed());
     assert!(start.elapsed() < secs(30), "{:?}", start.elapsed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn holder_that_has_waited_longer_than_its_ttl_keeps_the_lock() {
+    let store = TestStore::new();
+    let (locks, other) = (store.client(), store.client());
+
+    for waited in (1_000..5_000).step_by(250).map(millis) {
+        other.mutex(NAME).min_hold(waited).run(|_| async {}).await.unwrap();
+        let guard = locks.mutex(NAME).ttl(millis(1_500)).lock().await.unwrap();
+
+        timeout(WORK, guard.run(hang)).await.expect_err("the work is cancelled");
+
+        sleep(millis(800)).await;
+        assert!(other.is_locked(NAME).await.unwrap(), "{waited:?}");
+        sleep(secs(1)).await;
+    }
+}

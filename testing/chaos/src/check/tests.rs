@@ -392,7 +392,7 @@ fn paused_holders_loss_needs_a_long_stall() {
 }
 
 #[test]
-fn pause_client_must_pause_a_contended_holder_where_waiters_are_notified() {
+fn pause_client_must_pause_a_contended_holder_where_waiters_queue() {
     let grants = [grant(Exclusive, 1, 900, 901)];
     let rules =
         |store, events: &[Event]| violations_on(store, &[Fault::PauseClient], &grants, events);
@@ -401,7 +401,8 @@ fn pause_client_must_pause_a_contended_holder_where_waiters_are_notified() {
 
     assert_eq!(rules(Store::Redis, &with_holder), []);
     assert_eq!(rules(Store::Redis, &without_holder), [Rule::Progress]);
-    assert_eq!(rules(Store::Pgbouncer, &without_holder), []);
+    assert_eq!(rules(Store::Pgbouncer, &without_holder), [Rule::Progress]);
+    assert_eq!(rules(Store::Quorum, &without_holder), []);
 }
 
 /// Judges rounds that start a second apart, from the repair of a fault. `+` is a served round.

@@ -1,17 +1,21 @@
 //! Keeps the ledger informed about one holder, even if its call is cancelled.
 
-use std::rc::Rc;
+use std::{rc::Rc, time::Duration};
 
 use tokio::time::Instant;
 
 use crate::{
     agreement,
     call::Call,
+    choice::{Ending, Setting},
     handle::Handle,
     ledger::{Access, Check, Evidence as _, Grant, KeptUntil},
     limits::Limits,
     run::Time,
 };
+
+/// The library's default.
+const HOLD_AFTER_CANCEL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Hold<'a> {
     pub(crate) call: &'a Call<'a>,
@@ -119,6 +123,17 @@ impl<'a> Hold<'a> {
         self.handle.take().and_then(Rc::into_inner).expect("only the hold owns a guard")
     }
 
+    /// Returns `true` if dropping this hold can cancel work that the lock knows of.
+    fn may_be_cancelled(&self) -> bool {
+        let Some(handle) = &self.handle else { return false };
+        let Call { recipe, run, .. } = self.call;
+
+        // A loss cancels the work too, which keeps the other parts of a composite lock.
+        let may_be_unfinished =
+            recipe.ending == Ending::Cancel || run.faulty_link.is_some() || !handle.is_valid();
+        handle.is_view() && may_be_unfinished && !recipe.has(Setting::ReleaseOnCancel)
+    }
+
     fn expect_min_hold(&self) {
         if self.limits.min_hold.is_zero() {
             return;
@@ -135,6 +150,9 @@ impl Drop for Hold<'_> {
     fn drop(&mut self) {
         if self.handle.is_some() {
             self.expect_min_hold();
+        }
+        if self.may_be_cancelled() {
+            self.call.run.allow_held_until(Instant::now() + HOLD_AFTER_CANCEL);
         }
         self.call.run.allow_held_until(self.limits.granted + self.limits.min_hold);
     }

@@ -12,6 +12,8 @@ fn every_option_of_a_primitive_is_used() {
 
     // This belongs to an election's observer, which takes no lock.
     options.retain(|option| option != "poll_interval");
+    // This reads the result of `try_run`.
+    options.retain(|option| option != "granted");
     // This is hidden, for the command line, and only selects a value that `claim` can set.
     options.retain(|option| option != "caller_extends_claim");
     options.retain(|option| !CALLERS.iter().any(|source| source.contains(&format!(".{option}("))));

@@ -90,7 +90,7 @@ fn a_queue_that_does_not_drain_still_serves_callers_with_their_own_timeout() {
         (HandOffs, Lock::Semaphore(1), 1, 4, 30),
         (PolledQueue, Lock::Sets(2), 2, 1, 60),
         (PolledQueue, Lock::Semaphore(3), 1, 1, 30),
-        (PolledQueue, Lock::Reentrant, 1, 4, 60),
+        (PolledQueue, Lock::Reentrant, 1, 4, 80),
         (Hints, Lock::AllOf, 2, 1, 80),
         (Quorum, Lock::Registry, 1, 1, 60),
     ] {

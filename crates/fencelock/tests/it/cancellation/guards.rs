@@ -59,7 +59,7 @@ fn dropped_guard_is_released_from_any_context() {
 async fn cancelled_work_releases_its_lock_needs_extended() {
     for how in ["timeout", "select", "abort", "panic"] {
         let sim = Simulation::new();
-        let mutex = sim.mutex("job");
+        let mutex = sim.mutex("job").hold_after_cancel(millis(0));
         let work = async move { mutex.run(|_held| std::future::pending::<()>()).await };
         match how {
             "timeout" => assert!(tokio::time::timeout(millis(20), work).await.is_err()),

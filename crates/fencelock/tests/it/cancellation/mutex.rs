@@ -112,7 +112,7 @@ async fn dropped_wait_leaves_nothing_needs_extended() {
 #[ignore = "slow"]
 async fn dropped_run_leaves_nothing_needs_extended() {
     at_every_await(Operation::Acquire, 1, |sim, _| {
-        let mutex = sim.mutex("job").ttl(secs(3_600)).wait(secs(20));
+        let mutex = sim.mutex("job").ttl(secs(3_600)).wait(secs(20)).hold_after_cancel(secs(0));
         Box::pin(async move {
             let _result = mutex.run(|_held| tokio::task::yield_now()).await;
         })

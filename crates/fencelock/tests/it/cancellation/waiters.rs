@@ -322,7 +322,7 @@ async fn dropped_queue_entry_leaves_nothing_needs_extended() {
 #[ignore = "slow"]
 async fn dropped_run_leaves_nothing_needs_extended() {
     behind_another_client(&["job"], "job", |sim| {
-        let mutex = long_lived(sim);
+        let mutex = long_lived(sim).hold_after_cancel(secs(0));
         Box::pin(async move {
             let _result = mutex.run(|_held| tokio::task::yield_now()).await;
         })
