@@ -1,4 +1,4 @@
-//! Classifies the characters that a reader cannot see.
+//! Classifies the characters that a reader cannot see, or easily overlooks.
 
 /// Returns whether this is a control, bidirectional or zero-width character, which can spoof or
 /// hide text on a terminal.
@@ -18,4 +18,15 @@ pub fn is_invisible(character: char) -> bool {
 #[must_use]
 pub fn is_stray(character: char) -> bool {
     character.is_control() || matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}')
+}
+
+/// Returns whether part of a key has characters that careless quoting, an inline comment or a CRLF
+/// file leaves behind.
+#[must_use]
+pub fn has_stray_characters(text: &str) -> bool {
+    let is_padding = |c: char| c.is_whitespace() || "\"'`‘’“”".contains(c);
+    text.contains(is_stray)
+        || text.contains(" #")
+        || text.starts_with(is_padding)
+        || text.ends_with(is_padding)
 }

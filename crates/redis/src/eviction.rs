@@ -1,8 +1,13 @@
-//! Warns when a server may evict the keys of held locks.
+//! Refuses new grants on a server that may evict the keys of held locks.
 //!
-//! The command line recognises the warning by this module's `tracing` target.
+//! Every other request still works there, so that a running holder keeps its lock.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use fencelock_store::StoreErrorKind;
+
+use crate::error::{self, Failure};
+
+/// The URL parameter that accepts such a server.
+pub(crate) const ACCEPT: &str = "danger_accept_eviction";
 
 /// Returns the eviction policy from `INFO memory` if it can remove a lock.
 ///
@@ -17,21 +22,13 @@ pub(crate) fn policy<'a>(field: impl Fn(&str) -> Option<&'a str>) -> Option<Stri
     Some(policy.to_owned())
 }
 
-/// Emits the warning at most once for a store, however many connections it opens.
-#[derive(Debug, Default)]
-pub(crate) struct Warning(AtomicBool);
-
-impl Warning {
-    pub(crate) fn emit(&self, store: &str, policy: &str) {
-        let was_emitted = self.0.swap(true, Ordering::Relaxed);
-        if !was_emitted {
-            tracing::warn!(
-                store,
-                "maxmemory-policy {policy} can evict a held lock and admit a second holder; set \
-                 maxmemory-policy to noeviction, unless this is a cache, which would then refuse \
-                 new data when full and so needs another server for its locks, the same for every \
-                 client"
-            );
-        }
-    }
+/// Builds the failure of a grant on the server `at`, which has this policy.
+pub(crate) fn refusal(at: &str, policy: &str) -> Failure {
+    let message = format!(
+        "{at} has maxmemory-policy {policy}, which can evict a held lock and admit a second \
+         holder; set it to noeviction, unless this is a cache, which would then refuse new data \
+         when full and so needs another server for its locks, the same for every client; if two \
+         holders only waste work, add {ACCEPT}=true to the URL"
+    );
+    Failure { kind: StoreErrorKind::Config, message, ..error::unreachable(at, "") }
 }

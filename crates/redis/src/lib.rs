@@ -53,7 +53,7 @@
 //   error, notice, eviction, keys, config, protocol, connection, topology, executor, dialects,
 //   doctor, store
 //
-// The paths of `notice` and `eviction` are `tracing` targets that users filter on.
+// The path of `notice` is a `tracing` target that users filter on.
 mod announced;
 mod config;
 mod connection;

@@ -10,8 +10,8 @@ use std::{
 
 use fencelock_core::{Acquired, Released};
 use fencelock_redis::{Dialect, RedisStore};
-use fencelock_store::{Store, StoreErrorKind, rt};
-use fencelock_testkit::{Authority, FakeServer, RedisCluster, RedisServer, Replicated, Reply};
+use fencelock_store::{Store, StoreErrorKind};
+use fencelock_testkit::{Authority, FakeServer, RedisServer, Reply};
 use support::{Subscriber, queued_request, release, soon, store_at, take, token};
 use tracing::{Event, Metadata, field, span, subscriber::set_default};
 
@@ -142,47 +142,6 @@ async fn password_is_never_traced() {
     assert_eq!(traced.of(SECRET), Vec::<String>::new());
 }
 
-/// Counts the eviction warnings of one new store that connects to its servers twice.
-async fn eviction_warnings(url: &str, servers: &[RedisServer], limit: &str, policy: &str) -> usize {
-    let traced = Traced::default();
-    let _guard = set_default(traced.clone());
-    let store = store_at(url, Dialect::Native);
-    for _ in 0..2 {
-        for server in servers {
-            server.cli(&["CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy]);
-            server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
-        }
-        store.connect(soon(&store)).await.map(drop).expect("the servers are up");
-    }
-    let warnings = traced.of("WARN fencelock_redis::eviction");
-    for text in &warnings {
-        assert!(text.contains(policy), "{text}");
-        assert!(text.contains("to noeviction, unless this is a cache"), "{text}");
-    }
-    warnings.len()
-}
-
-#[tokio::test]
-async fn eviction_policy_warns_once_per_store_in_every_topology() {
-    let service = Replicated::start_with(0, 1, true, |server| server);
-    let cluster = RedisCluster::start();
-    for (url, servers) in [
-        (service.primary().url(), service.servers()),
-        (service.url(), service.servers()),
-        (cluster.url(), cluster.servers()),
-    ] {
-        for (limit, policy, count) in [
-            ("1gb", "volatile-lru", 1),
-            ("1gb", "allkeys-lfu", 1),
-            ("1gb", "noeviction", 0),
-            ("0", "volatile-lru", 0),
-        ] {
-            let warnings = eviction_warnings(&url, servers, limit, policy).await;
-            assert_eq!(warnings, count, "{url} {limit} {policy}");
-        }
-    }
-}
-
 #[test]
 fn stray_characters_in_a_prefix_or_fence_key_warn() {
     let warnings = |dialect: Dialect, prefix: &str, query: &str| {
@@ -258,58 +217,4 @@ async fn accepted_redis_6_warns_once() {
 
     let warnings = traced.of("WARN fencelock_redis::server");
     assert!(matches!(&warnings[..], [one] if one.contains("Redis 6")), "{warnings:?}");
-}
-
-/// A host name that leads to 127.0.0.1. The client does not resolve a name to judge it, so this one
-/// stands for another host.
-const OTHER_HOST: &str = "127.1";
-
-/// Counts the warnings of two stores, for each pair of a Sentinel's host and the primary's host that it
-/// names. This installs a global subscriber, because the Sentinels are watched on another thread.
-fn loopback_warnings(hosts: &[(&str, &str)]) -> Vec<usize> {
-    let traced = Traced::default();
-    tracing::subscriber::set_global_default(traced.clone()).expect("the first subscriber");
-    let primary = RedisServer::start();
-
-    let mut counts = Vec::new();
-    for (sentinel_host, primary_host) in hosts {
-        let sentinel = RedisServer::builder()
-            .sentinel()
-            .config("sentinel", "resolve-hostnames yes")
-            .config("sentinel", "announce-hostnames yes")
-            .config("sentinel", &format!("monitor main {primary_host} {} 1", primary.port()))
-            .start();
-        let url = format!("redis+sentinel://{sentinel_host}:{}/main", sentinel.port());
-        let earlier = traced.of("WARN fencelock_redis::server").len();
-
-        for _ in 0..2 {
-            let store = store_at(&url, Dialect::Native);
-            rt::block_on(store.connect(soon(&store))).map(drop).expect("nothing is refused");
-        }
-
-        counts.push(traced.of("WARN fencelock_redis::server").len() - earlier);
-    }
-    counts
-}
-
-#[test]
-fn loopback_primary_of_a_sentinel_on_another_host_warns_once() {
-    fencelock_testkit::in_own_process(|| {
-        let warnings = loopback_warnings(&[(OTHER_HOST, "127.0.0.1"), (OTHER_HOST, "localhost")]);
-
-        assert_eq!(warnings, [1, 1]);
-    });
-}
-
-#[test]
-fn local_sentinel_or_primary_on_another_host_does_not_warn() {
-    fencelock_testkit::in_own_process(|| {
-        let warnings = loopback_warnings(&[
-            ("127.0.0.1", "127.0.0.1"),
-            ("localhost", "127.0.0.1"),
-            (OTHER_HOST, OTHER_HOST),
-        ]);
-
-        assert_eq!(warnings, [0, 0, 0]);
-    });
 }

@@ -34,7 +34,7 @@ struct NoticePrinter {
 
 impl NoticePrinter {
     fn warn_once(&self, target: &str, line: &str) {
-        let key = if ONCE_PER_PROCESS.contains(&target) { target } else { line };
+        let key = if target == ONCE_PER_PROCESS { target } else { line };
         let Ok(mut warned) = self.warned.lock() else { return };
         let is_new = warned.insert(key.to_owned());
         drop(warned);
@@ -112,7 +112,6 @@ const WARNINGS: &[&str] = &[
     "fencelock_postgres::table",
     "fencelock_postgres::tls",
     "fencelock_quorum::max_ttl",
-    "fencelock_redis::eviction",
     "fencelock_redis::prefix",
     "fencelock_redis::server",
     "fencelock_redis::tls",
@@ -120,8 +119,8 @@ const WARNINGS: &[&str] = &[
     "fencelock_sqlite::path",
 ];
 
-/// The warnings of which only the first is shown, even if a later one has another text.
-const ONCE_PER_PROCESS: [&str; 2] = ["fencelock_redis::eviction", "fencelock_sqlite::hard_links"];
+/// The warning of which only the first is shown, even if a later one has another text.
+const ONCE_PER_PROCESS: &str = "fencelock_sqlite::hard_links";
 
 /// The `tracing` targets of the notices that are shown with `-v`.
 const NOTICES: &[&str] = &["fencelock_quorum::notice", "fencelock_redis::notice"];

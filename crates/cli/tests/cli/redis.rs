@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::{Fixture, finish};
+use crate::support::{Fixture, finish, patient_url};
 
 #[test]
 fn show_lists_a_name_in_both_dialects() {
@@ -268,12 +268,25 @@ fn frozen_server_delays_exit_by_one_release_timeout() {
 }
 
 #[test]
-fn eviction_policy_warns_once_unless_quiet() {
+fn evicting_server_is_refused_until_the_url_accepts_it() {
     let server = RedisServer::start();
     server.cli(&["CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "volatile-lru"]);
-    let fixture = Fixture::on(&server);
-    for (args, count) in [("run job -- true", 1), ("show job", 1), ("run job -q -- true", 0)] {
-        let stderr = fixture.run(args.split(' ')).stderr;
-        assert_eq!(stderr.matches("noeviction").count(), count, "{args}: {stderr}");
+    let refusing = Fixture::on(&server);
+    let accepting = Fixture::at(&format!("{}&danger_accept_eviction=true", patient_url(&server)));
+
+    for call in
+        ["run job -- true", "run job --cron -- true", "elect job -- true", "acquire job --ttl=1h"]
+    {
+        let ended = refusing.run(call.split(' '));
+        ended.assert_refused(78, &["noeviction", "danger_accept_eviction=true"]);
+    }
+
+    let ended = accepting.run(["run", "job", "--no-wait", "-c", "fencelock run inner -- true"]);
+    assert_eq!((ended.code, &*ended.stderr), (0, ""));
+
+    let token = accepting.acquire(&["job", "--ttl=1h"]);
+    for call in [&["show", "job"][..], &["renew", "job", "--ttl=1h"], &["release", "job"]] {
+        let ended = refusing.run_with(&[("FENCELOCK_TOKEN", &token)], call);
+        assert_eq!(ended.code, 0, "{ended:?}");
     }
 }

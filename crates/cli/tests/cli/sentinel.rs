@@ -100,7 +100,7 @@ fn password_file_reaches_a_nested_call_and_the_members_of_a_quorum() {
 }
 
 #[test]
-fn loopback_primary_warns_only_if_the_sentinel_has_another_address() {
+fn loopback_primary_is_refused_only_if_the_sentinel_has_another_address() {
     let primary = RedisServer::start();
     let sentinel = sentinel_of(&primary).start();
     let run_at = |host: &str| {
@@ -112,8 +112,7 @@ fn loopback_primary_warns_only_if_the_sentinel_has_another_address() {
     let remote = run_at("127.1");
     let local = run_at("127.0.0.1");
 
-    assert_eq!(remote.code, 0, "{remote:?}");
-    remote.assert_one_line(&["warning", "loopback address", "sentinel monitor"]);
+    remote.assert_refused(78, &["loopback address", "sentinel monitor"]);
     assert_eq!(local.code, 0, "{local:?}");
     assert_eq!(local.stderr, "");
 }

@@ -44,6 +44,7 @@ mod tickets;
 mod tower;
 mod tower_tasks;
 mod ttl;
+mod unsafe_stores;
 mod validity;
 mod waiting;
 

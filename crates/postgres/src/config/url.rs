@@ -16,6 +16,8 @@ const ESCAPE: &str = "percent-encode special characters in the user name and pas
 const SSL_MODES: [&str; 6] = ["disable", "allow", "prefer", "require", "verify-ca", "verify-full"];
 
 pub(super) fn parse(url: &str) -> Result<Parameters, StoreError> {
+    // A secret file usually ends in a newline.
+    let url = url.trim_ascii_end();
     let Some((_, rest)) = url.split_once("://").filter(|(scheme, _)| is_ours(scheme)) else {
         return Err(invalid("a PostgreSQL URL must start with postgres:// or postgresql://"));
     };

@@ -86,7 +86,7 @@ async fn acquire(
     call.arg(if request.mode.is_exclusive() { b"w" } else { b"r" });
     call.arg(request.ttl.as_millis());
 
-    let response = executor.execute(&mut call, by).await?;
+    let response = executor.acquire(&mut call, by).await?;
     let reply = tagged::read(executor, &response, |value| decode_acquire(request, value))?;
     detect::describe_acquire(executor, reply, by).await
 }

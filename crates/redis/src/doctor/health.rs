@@ -86,7 +86,7 @@ fn memory_setting<'s>(server: &'s Server, field: &str) -> Option<&'s str> {
     server.info(field).or_else(|| server.config(&field.replace('_', "-")))
 }
 
-pub(super) fn eviction(server: &Server) -> Option<Check> {
+pub(super) fn eviction(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     const NAME: &str = "eviction";
     const COST: &str = "the fix makes a full server refuse new data, so a cache needs another \
         server for its locks, the same for every client";
@@ -94,7 +94,8 @@ pub(super) fn eviction(server: &Server) -> Option<Check> {
     let fix = server.advice.configure("maxmemory-policy noeviction");
     if let Some(policy) = eviction::policy(|field| memory_setting(server, field)) {
         let detail = format!("{policy} can evict a held lock and admit a second holder; {COST}");
-        return Some(Check::fail(NAME, detail, fix));
+        let check = if setup.url.accepts_eviction { Check::warn } else { Check::fail };
+        return Some(check(NAME, detail, fix));
     }
 
     Some(match memory_setting(server, "maxmemory_policy") {

@@ -1,13 +1,10 @@
 //! Lists the keys that the scratch lock needs, and checks the settings that form them.
 
+use fencelock_core::invisible::has_stray_characters;
 use fencelock_store::doctor::Check;
 
 use super::Setup;
-use crate::{
-    dialects::Dialect,
-    keys::{KeyMapping, has_stray_characters},
-    notice,
-};
+use crate::{dialects::Dialect, keys::KeyMapping, notice};
 
 /// One of the scratch lock's keys.
 pub(super) struct Key {

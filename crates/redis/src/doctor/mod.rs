@@ -148,7 +148,7 @@ impl Setup<'_> {
 
     fn storage(&self, server: &Server) -> [Check; 4] {
         [
-            server.or_unknown("eviction", health::eviction(server)),
+            server.or_unknown("eviction", health::eviction(self, server)),
             server.or_unknown("memory", health::memory(self, server)),
             server.or_unknown("persistence", durability::persistence(self, server)),
             server.or_unknown("clock", health::clock(server)),

@@ -22,7 +22,6 @@ use crate::{
     config::url::RedisUrl,
     connection::Response,
     error::{self, Failure},
-    eviction,
     keys::{KeyMapping, slot::slot_of},
     protocol::{acl, reply::DecodeError, request::Request, route::Route, script::Script},
     topology::{Topology, cluster::fan_out},
@@ -43,7 +42,6 @@ pub(crate) struct Executor {
     /// Set while the client logs in as a user whose permission to release locks is unknown. A bare
     /// `SET` cannot check that, so the plain dialects acquire by script until one has succeeded.
     pub(crate) acl_unchecked: AtomicBool,
-    pub(crate) eviction: eviction::Warning,
     /// Set once the server has replied `CROSSSLOT`, as an endpoint in front of shards does.
     pub(crate) saw_cross_slot: AtomicBool,
 }
@@ -76,7 +74,6 @@ impl Executor {
             queue_hints: QueueHints::default(),
             notifications: Notifications::default(),
             acl_unchecked: AtomicBool::new(false),
-            eviction: eviction::Warning::default(),
             saw_cross_slot: AtomicBool::new(false),
         }
     }
@@ -175,20 +172,25 @@ impl Executor {
         request: &mut Request,
         by: Moment,
     ) -> Result<Response, StoreError> {
-        let response = match self.connections.execute(request, &self.keys, &self.clock, by).await {
-            Ok(response) => response,
-            Err(error) => {
-                if error.kind() == StoreErrorKind::CrossSlot {
-                    self.saw_cross_slot.store(true, Ordering::Relaxed);
-                }
-                return Err(Box::pin(invalid_key::explain(self, request, error, by)).await);
-            }
+        let error = match self.connections.execute(request, &self.keys, &self.clock, by).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
         };
 
-        if let Some(policy) = &response.server_info.eviction {
-            self.eviction.emit(self.connections.at(), policy);
+        if error.kind() == StoreErrorKind::CrossSlot {
+            self.saw_cross_slot.store(true, Ordering::Relaxed);
         }
-        Ok(response)
+        Err(Box::pin(invalid_key::explain(self, request, error, by)).await)
+    }
+
+    /// Works like [`Self::execute`], for a request that asks for a new lease.
+    pub(crate) fn acquire(
+        &self,
+        request: &mut Request,
+        by: Moment,
+    ) -> impl Future<Output = Result<Response, StoreError>> {
+        request.is_acquire = true;
+        self.execute(request, by)
     }
 
     /// Renews a batch in chunks with a limited number of keys.

@@ -9,7 +9,7 @@
 
 pub(crate) mod slot;
 
-use fencelock_core::{ListenerId, LockName, invisible};
+use fencelock_core::{ListenerId, LockName};
 use percent_encoding::{percent_decode, percent_encode_byte};
 
 /// How names become keys.
@@ -28,16 +28,6 @@ const PREFIX_BYTES_MAX: usize = 128;
 
 /// The native dialect's default prefix.
 pub(crate) const DEFAULT_PREFIX: &str = "fencelock:";
-
-/// Returns whether part of a key has characters that careless quoting, an inline comment or a CRLF
-/// file leaves behind.
-pub(crate) fn has_stray_characters(text: &str) -> bool {
-    let is_padding = |c: char| c.is_whitespace() || "\"'`‘’“”".contains(c);
-    text.contains(invisible::is_stray)
-        || text.contains(" #")
-        || text.starts_with(is_padding)
-        || text.ends_with(is_padding)
-}
 
 impl KeyMapping {
     /// Creates a native mapping. Returns `None` if the prefix violates [`PREFIX_LIMITS`].

@@ -69,6 +69,8 @@ pub(crate) struct Request {
     pub(crate) asking: bool,
     pub(crate) admission: Admission,
     pub(crate) trust: Trust,
+    /// Whether the request asks for a new lease, which a server that evicts keys must not grant.
+    pub(crate) is_acquire: bool,
     /// The server's run ID, sent as the last argument. It can differ between connections.
     run_id: Option<Incarnation>,
     /// The position of the key, if there is exactly one.
@@ -88,6 +90,7 @@ impl Request {
             asking: false,
             admission: Admission::Any,
             trust: Trust::Primary,
+            is_acquire: false,
             run_id: None,
             first: None,
         }

@@ -24,6 +24,7 @@ use crate::{
         },
     },
     error::{self, Broken, Failure},
+    eviction,
     protocol::{
         command::Command,
         request::{Admission, Order, Request},
@@ -73,6 +74,11 @@ pub(super) enum SendError {
 /// nothing was executed.
 fn is_redirection(value: &Value) -> bool {
     matches!(value, Value::ServerError(refused) if refused.code() == "MOVED")
+}
+
+/// Returns the eviction policy because of which this server must not serve the request.
+fn forbidding_policy<'s>(session: &'s Session, request: &Request) -> Option<&'s str> {
+    if request.is_acquire { session.eviction() } else { None }
 }
 
 impl<'a> Call<'a> {
@@ -154,7 +160,7 @@ impl<'a> Call<'a> {
 
         let Some(session) = self.usable(request.order) else { return Ok(None) };
         self.check(&session, request)?;
-        if !self.is_admitted(&session, request) {
+        if forbidding_policy(&session, request).is_some() || !self.is_admitted(&session, request) {
             return Ok(None);
         }
 
@@ -174,7 +180,9 @@ impl<'a> Call<'a> {
     ) -> Result<Response, Result<Value, Broken>> {
         match (reply, session.known_server_info()) {
             (Ok(value), Some(server_info))
-                if !matches!(value, Value::ServerError(_)) && server_info.is_usable() =>
+                if !matches!(value, Value::ServerError(_))
+                    && server_info.is_usable()
+                    && forbidding_policy(session, request).is_none() =>
             {
                 session.mark_responsive();
                 request.learn(session.known(), by_text, &value);
@@ -200,6 +208,7 @@ impl<'a> Call<'a> {
         }
 
         self.check(&session, request).map_err(SendError::Unusable)?;
+        entry.hold(self.check_eviction(&session, request)).await.map_err(SendError::Unusable)?;
         entry.hold(self.admit(&session, request)).await.map_err(SendError::Unusable)?;
 
         self.mark_sent(&session);
@@ -239,6 +248,23 @@ impl<'a> Call<'a> {
             session.retire();
         }
         Err(refusal)
+    }
+
+    /// Fails if the request is an acquire, and the server still evicts keys.
+    async fn check_eviction(
+        &self,
+        session: &Arc<Session>,
+        request: &Request,
+    ) -> Result<(), Failure> {
+        if forbidding_policy(session, request).is_some() {
+            self.wait_on(session);
+            session.recheck_eviction().await;
+        }
+
+        match forbidding_policy(session, request) {
+            Some(policy) => Err(eviction::refusal(self.at(), policy)),
+            None => Ok(()),
+        }
     }
 
     /// Returns whether the request can be sent on this session without further checks.
@@ -312,6 +338,14 @@ impl<'a> Call<'a> {
                 refusal.outcome = Outcome::Unknown;
             }
             return Err(SendError::Unusable(refusal));
+        }
+
+        // A connection's first requests do not wait for its `INFO`, so the caller has to release.
+        if !matches!(value, Value::ServerError(_))
+            && let Some(policy) = forbidding_policy(session, request)
+        {
+            let refusal = eviction::refusal(self.at(), policy);
+            return Err(SendError::Unusable(Failure { outcome: Outcome::Unknown, ..refusal }));
         }
 
         Ok(Response::new(value, server_info, by_text, session))

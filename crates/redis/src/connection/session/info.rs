@@ -121,6 +121,20 @@ impl Session {
         current.replica.as_ref() == Some(replica)
     }
 
+    /// Returns the server's eviction policy, if it is known to rule out new leases.
+    pub(crate) fn eviction(&self) -> Option<&str> {
+        let policy = self.known_server_info()?.eviction.as_deref()?;
+        if self.ignores_eviction.load(Ordering::Relaxed) { None } else { Some(policy) }
+    }
+
+    /// Reads the eviction policy again, so that correcting it needs no restart of the clients.
+    pub(crate) async fn recheck_eviction(&self) {
+        let current = self.fetch_info().await;
+        if !current.has_failed && current.eviction.is_none() {
+            self.ignores_eviction.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Returns the error for a server that was a replica in the handshake, unless `INFO` shows that
     /// it has been promoted since.
     pub(crate) fn replica_refusal(&self, at: &str) -> Option<Failure> {

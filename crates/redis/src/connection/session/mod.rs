@@ -59,6 +59,8 @@ pub(crate) struct Session {
     /// The version in the handshake, if it was Redis 6.
     redis_6: Option<String>,
     accepts_redis_6: bool,
+    /// Set if the URL accepts eviction, or the server has stopped evicting since its `INFO`.
+    ignores_eviction: AtomicBool,
     known: LoadedScripts,
     /// The host's addresses at the time of connecting.
     addresses: Vec<SocketAddr>,
@@ -120,6 +122,7 @@ impl Session {
             info_loaded: rt::sync::Notify::new(),
             redis_6: greeting.redis_6,
             accepts_redis_6: server.needs.accepts_redis_6,
+            ignores_eviction: AtomicBool::new(server.url.accepts_eviction),
             known: greeting.cached,
             addresses: resolved.addresses.clone(),
             compare_and_delete: Arc::clone(&server.compare_and_delete),

@@ -122,11 +122,6 @@ impl ServerInfo {
         }
     }
 
-    /// Returns only what also applies to the cluster that this server belongs to.
-    pub(crate) fn of_cluster(&self) -> Self {
-        Self { eviction: self.eviction.clone(), ..Self::default() }
-    }
-
     /// Whether the server can be used.
     pub(crate) fn is_usable(&self) -> bool {
         self.too_old.is_none() && self.replica.is_none() && !self.is_misplaced && !self.is_sentinel

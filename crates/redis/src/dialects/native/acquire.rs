@@ -52,7 +52,7 @@ pub(crate) async fn acquire(
     calls::check_ttl(executor, request.ttl)?;
 
     let mut call = exclusive_call(executor, request);
-    let response = executor.execute(&mut call, by).await?;
+    let response = executor.acquire(&mut call, by).await?;
     if let Some(refusal) = calls::refusal(executor, &response) {
         return Err(refusal);
     }

@@ -48,7 +48,7 @@ pub(super) async fn join(
     call.arg(ahead_us().as_bytes());
     calls::finish(executor, &mut call);
 
-    let response = executor.execute(&mut call, by).await?;
+    let response = executor.acquire(&mut call, by).await?;
     if let Some(refusal) = calls::refusal(executor, &response) {
         return Err(refusal);
     }

@@ -90,7 +90,7 @@ async fn with_chosen_token(
     by: Moment,
 ) -> StoreResult<Acquired> {
     let call = executor.script(&retake::SCRIPT, &request.names, 5, 256);
-    let reply = executor.execute(&mut retake::with_arguments(call, request), by).await?;
+    let reply = executor.acquire(&mut retake::with_arguments(call, request), by).await?;
     tagged::read(executor, &reply, |value| decode(format, request, value))
 }
 
@@ -110,7 +110,7 @@ async fn by_script(
         call.arg("signal");
     }
 
-    let response = executor.execute(&mut call, by).await?;
+    let response = executor.acquire(&mut call, by).await?;
     let reply = tagged::read(executor, &response, |value| decode(format, request, value))?;
 
     // Each name has its own signal list, so one grant proves nothing about another name.
@@ -168,7 +168,7 @@ async fn one(
     by: Moment,
 ) -> StoreResult<Acquired> {
     let mut call = set_command(format, executor, request);
-    let response = match executor.execute(&mut call, by).await {
+    let response = match executor.acquire(&mut call, by).await {
         // `WRONGTYPE` means a foreign value and is not a failure.
         Err(error) if error.kind() == StoreErrorKind::Protocol => {
             return Box::pin(of_another_type(format, executor, request, by, error)).await;

@@ -166,7 +166,7 @@ async fn acquire(
         call
     };
 
-    let response = executor.execute(&mut call, by).await?;
+    let response = executor.acquire(&mut call, by).await?;
     let reply = tagged::read(executor, &response, |value| decode(fenced.format, request, value))?;
     detect::describe_acquire(executor, reply, by).await
 }

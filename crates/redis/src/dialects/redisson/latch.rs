@@ -148,7 +148,7 @@ async fn step(executor: &Executor, request: &AcquireRequest, by: Moment) -> Stor
     call.arg(request.ttl.as_millis());
     push_channel(&mut call, executor, name);
 
-    let response = executor.execute(&mut call, by).await?;
+    let response = executor.acquire(&mut call, by).await?;
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b'g', []) => Ok(granted(request, Novelty::Fresh)),
         (b'y', []) => Ok(granted(request, Novelty::Repeated)),
@@ -183,7 +183,7 @@ async fn set_limit(
     call.arg(request.limit.to_string().as_bytes());
     push_channel(&mut call, executor, &request.name);
 
-    let response = executor.execute(&mut call, by).await?;
+    let response = executor.acquire(&mut call, by).await?;
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b's', [before]) => {
             let before = number(before)?;

@@ -148,7 +148,7 @@ async fn attempt(
     push_channel(&mut call, executor, name);
     call.arg(if permits.counts_all { b"a" } else { b"o" });
 
-    let response = executor.execute(&mut call, by).await?;
+    let response = executor.acquire(&mut call, by).await?;
     tagged::read(executor, &response, |value| decode(request, value))
 }
 

@@ -135,7 +135,7 @@ async fn attempt(
         call.arg(&suffixed(&executor.key(name), ""));
     }
 
-    let response = executor.execute(&mut call, by).await?;
+    let response = executor.acquire(&mut call, by).await?;
     tagged::read(executor, &response, |value| decode_acquire(request, value))
 }
 

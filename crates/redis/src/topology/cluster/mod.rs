@@ -192,7 +192,7 @@ impl Cluster {
                 Ok(mut response) => {
                     response.resent |= attempt.uncertain;
                     // A node's incarnation does not describe a slot, which can migrate.
-                    response.server_info = Arc::new(response.server_info.of_cluster());
+                    response.server_info = Arc::default();
                     return Ok(response);
                 }
                 Err(NoResponse::Ended(error)) => {

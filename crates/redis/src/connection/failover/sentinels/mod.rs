@@ -32,7 +32,7 @@ use fencelock_store::{
     rt::{self, IgnorePoison},
 };
 
-use self::view::View;
+use self::view::{Address, View};
 use super::router::Router;
 use crate::{
     announced::Announced,
@@ -137,7 +137,8 @@ impl Sentinels {
     /// The caller must still verify that the server has the primary role.
     ///
     /// # Errors
-    /// Fails if no Sentinel reports on the service, or if the selection takes too long.
+    /// Fails if no Sentinel reports on the service, if the selection takes too long, or if the
+    /// address would lead to another server on each host.
     pub(super) async fn primary(&self) -> Result<Endpoint, Failure> {
         let shared = &self.shared;
         let start = rt::boottime_now();
@@ -223,7 +224,7 @@ impl Shared {
         let view = lock(&self.view);
         if view.is_complete(rt::boottime_now()) {
             let (host, port) = view.primary.clone()?;
-            return Some(Ok(Endpoint::Tcp(host, port)));
+            return Some(self.unless_loopback(Endpoint::Tcp(host, port)));
         }
 
         let mut failures = Vec::new();
@@ -236,6 +237,25 @@ impl Shared {
         }
 
         Some(Err(failures::summarise(&failures, &self.service.name, &self.at)))
+    }
+
+    /// Refuses a primary on this host, unless every Sentinel in the URL is on this host too.
+    ///
+    /// A discovered Sentinel's address proves nothing, because a local one can announce any.
+    fn unless_loopback(&self, primary: Endpoint) -> Result<Endpoint, Failure> {
+        let is_local = |(host, port): &Address| Endpoint::Tcp(host.clone(), *port).is_local();
+        if !primary.is_local() || self.service.sentinels.iter().all(is_local) {
+            return Ok(primary);
+        }
+
+        let message = format!(
+            "{}: the primary has a loopback address, so clients on different hosts could reach \
+             different servers and hold the same lock; give `sentinel monitor` an address that \
+             every client can reach, or write localhost in the URL if everything runs on this \
+             machine",
+            self.at
+        );
+        Err(Failure { kind: StoreErrorKind::Config, message, ..error::unreachable("", "") })
     }
 }
 

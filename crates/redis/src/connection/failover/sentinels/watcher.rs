@@ -11,7 +11,7 @@ use super::{
     promotion::Promotion,
     view::{Address, Phase},
 };
-use crate::{config::url::Endpoint, error::Failure, notice};
+use crate::{error::Failure, notice};
 
 /// The polling period while subscribed. It detects dead connections and new Sentinels.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -74,12 +74,6 @@ async fn watch(
     let mut discovered_at = rt::boottime_now();
     let mut is_due = false;
     loop {
-        // Warn before the report lets a caller proceed, because a command may exit right after. A
-        // discovered Sentinel's address proves nothing, because a local one can announce any.
-        let is_in_url = id.is_none();
-        if is_in_url {
-            warn_of_loopback(&url.endpoint, &report.primary, &shared.at);
-        }
         shared.update(|view| view.report(address, report.clone(), rt::boottime_now()));
 
         let period = if is_subscribed && report.phase == Phase::Stable { HEARTBEAT } else { POLL };
@@ -109,14 +103,6 @@ async fn watch(
                 is_due = false;
             }
         }
-    }
-}
-
-/// Warns if a Sentinel that may be on another host names a primary on this one.
-fn warn_of_loopback(sentinel: &Endpoint, (host, port): &Address, at: &str) {
-    let primary = Endpoint::Tcp(host.clone(), *port);
-    if primary.is_local() && !sentinel.is_local() {
-        notice::once(at, notice::LOOPBACK_PRIMARY);
     }
 }
 

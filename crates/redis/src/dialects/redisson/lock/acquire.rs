@@ -84,7 +84,7 @@ async fn attempt(
     call.arg(request.ttl.as_millis());
     call.arg(&tagged::floor_argument(request.floor));
 
-    let response = executor.execute(&mut call, by).await?;
+    let response = executor.acquire(&mut call, by).await?;
     tagged::read(executor, &response, |value| decode(lock, request, value))
 }
 

@@ -82,7 +82,7 @@ pub(super) async fn acquire(
     let wait = if queues { QUEUE_TIMEOUT.as_millis().to_string() } else { String::new() };
     call.arg(wait.as_bytes());
 
-    let response = executor.execute(&mut call, by).await?;
+    let response = executor.acquire(&mut call, by).await?;
     tagged::read(executor, &response, |value| decode(lock, request, value))
 }
 
