@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
+import traceback
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, overload
 
 from . import _arguments, _holder, _loops, _native
@@ -81,34 +83,42 @@ def connect(
     Raises:
         TypeError, ValueError: An argument is invalid.
     """
-    fixed_password, password_source = _arguments.password(password)
-    settings = Settings(
-        _arguments.urls(url),
-        _arguments.optional_text("dialect", dialect),
-        _arguments.optional_text("key_prefix", key_prefix),
-        fixed_password,
-        _arguments.optional_text("label", label),
-        _arguments.optional_seconds("request_timeout", request_timeout),
-        _arguments.optional_seconds("connect_timeout", connect_timeout),
-        _arguments.optional_seconds("max_ttl", max_ttl),
-        _arguments.optional_seconds("warn_after", warn_after),
-        password_source,
-    )
-    if max_ttl is not None and len(settings.urls) == 1:
+    try:
+        return _connect(
+            Settings(
+                _arguments.urls(url),
+                _arguments.optional_text("dialect", dialect),
+                _arguments.optional_text("key_prefix", key_prefix),
+                _arguments.fixed_password(password),
+                _arguments.optional_text("label", label),
+                _arguments.optional_seconds("request_timeout", request_timeout),
+                _arguments.optional_seconds("connect_timeout", connect_timeout),
+                _arguments.optional_seconds("max_ttl", max_ttl),
+                _arguments.optional_seconds("warn_after", warn_after),
+                _arguments.password_source(password),
+            )
+        )
+    except BaseException as error:
+        # Error reporters print the local variables of every frame.
+        del url, password
+        traceback.clear_frames(error.__traceback__)
+        raise
+
+
+def _connect(settings: Settings) -> Client:
+    if settings.max_ttl is not None and len(settings.urls) == 1:
         raise ValueError("max_ttl applies only to a quorum; pass a list of several URLs")
 
     if not any(map(_arguments.looks_joined, settings.urls)):
         return _client(settings)
 
-    try:
+    # The store's parser would blame a part of the first URL, such as its password.
+    with suppress(ValueError):
         client = _client(settings)
-    except ValueError:
-        # The store's parser would blame a part of the first URL, such as its password.
-        raise ValueError(_JOINED_URLS) from None
-
-    # The text is also valid as one URL, such as a path that contains a space.
-    logging.getLogger("fencelock").warning(_JOINED_URLS, stacklevel=2)
-    return client
+        # The text is also valid as one URL, such as a path that contains a space.
+        logging.getLogger("fencelock").warning(_JOINED_URLS, stacklevel=3)
+        return client
+    raise ValueError(_JOINED_URLS)
 
 
 def _client(settings: Settings) -> Client:
