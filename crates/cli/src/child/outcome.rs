@@ -34,7 +34,7 @@ pub(crate) struct Stop {
     pub(crate) kill_at: Option<Deadline>,
 }
 
-/// The result of supervision. The command's group has exited, except for [`Notice::Survivors`].
+/// The result of supervision. The command's session has ended, except for [`Notice::Survivors`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the exit code is in here"]
 pub(crate) struct Outcome {
@@ -60,9 +60,9 @@ pub(crate) struct Outcome {
 pub(crate) enum Notice {
     /// This many processes outlived the command and are being stopped.
     LeftBehind(usize),
-    /// The command failed, and this many processes outside its group continue without the lock.
+    /// The command failed, and this many daemons continue without the lock.
     Detached(usize),
-    /// The leader's command succeeded, and this many processes outside its group continue.
+    /// The leader's command succeeded, and this many daemons continue.
     Daemons(usize),
     /// This many processes have not stopped, and the release waits for them.
     WaitingFor(usize),
@@ -89,7 +89,7 @@ impl fmt::Display for Notice {
             ),
             Notice::Detached(count) => write!(
                 f,
-                "the command failed and left {} outside its process group, running without the \
+                "the command failed and left {} outside its session, running without the \
                  lock (stop or wait for background work in the command)",
                 processes(count),
             ),

@@ -18,22 +18,39 @@ pub(super) struct Lineage {
     pub(super) command: Pid,
 }
 
+/// Where a descendant runs, relative to the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// In the command's process group.
+    Group,
+    /// In another group of the command's session, as under `timeout`.
+    Subgroup,
+    /// In another session, as a daemon is.
+    Outside,
+}
+
 /// The part of a [`Tree`] that an operation applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     /// The command's process group.
     Group,
-    /// The descendants outside that group.
+    /// The descendants in other groups of its session.
+    Subgroups,
+    /// The group and the subgroups.
+    Session,
+    /// The descendants outside the group.
     Detached,
     /// The group and every other descendant.
     All,
 }
 
 impl Scope {
-    pub(super) fn includes(self, is_in_group: bool) -> bool {
+    pub(super) fn includes(self, place: Place) -> bool {
         match self {
-            Self::Group => is_in_group,
-            Self::Detached => !is_in_group,
+            Self::Group => place == Place::Group,
+            Self::Subgroups => place == Place::Subgroup,
+            Self::Session => place != Place::Outside,
+            Self::Detached => place != Place::Group,
             Self::All => true,
         }
     }

@@ -161,10 +161,10 @@ fn process_that_may_not_be_signalled_delays_the_release_needs_root() {
 }
 
 #[test]
-fn on_linux_work_that_outlives_a_failed_command_is_reported() {
+fn on_linux_daemon_that_outlives_a_failed_command_is_reported() {
     for code in [0, 1] {
         let script = format!(
-            "timeout 1h sh worker pid > out 2>&1 & until [ -s pid ]; do sleep 0.01; done; exit {code}"
+            "setsid sh worker pid > out 2>&1 & until [ -s pid ]; do sleep 0.01; done; exit {code}"
         );
         let (_bench, mut run, worker) = start(&["run"], &script);
         let ended = finish(&mut run);

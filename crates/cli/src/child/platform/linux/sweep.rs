@@ -121,7 +121,7 @@ pub(super) fn has_private_group(process: &Process) -> bool {
     is_leader || is_in_other_session(process)
 }
 
-fn is_in_other_session(process: &Process) -> bool {
+pub(super) fn is_in_other_session(process: &Process) -> bool {
     let Some(session) = session_of(process.pid) else { return false };
     session_of(getpid()) != Some(session)
 }

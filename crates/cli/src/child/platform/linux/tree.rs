@@ -9,11 +9,11 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, kill_process, pidfd_open};
 
 use super::survey::Survey;
-use super::sweep::Sweep;
+use super::sweep::{Sweep, is_in_other_session};
 use super::{WATCHDOG_NAME, reaper, sys};
 use crate::child::clock::Deadline;
 use crate::child::tree::{
-    Lineage, NotPermitted, Process, Program, Scope, Tree, parse_pid, with_descendants,
+    Lineage, NotPermitted, Place, Process, Program, Scope, Tree, parse_pid, with_descendants,
 };
 
 pub(super) struct ProcTree {
@@ -50,6 +50,16 @@ impl ProcTree {
         self.group.is_some() && process.group == self.group
     }
 
+    fn place_of(&self, process: &Process) -> Place {
+        if self.is_in_group(process) {
+            Place::Group
+        } else if is_in_other_session(process) {
+            Place::Outside
+        } else {
+            Place::Subgroup
+        }
+    }
+
     /// Kills the descendants. Returns `None` if only the process table can find them.
     fn sweep(&self) -> Option<Result<(), NotPermitted>> {
         let reaper = self.live_reaper()?;
@@ -69,14 +79,15 @@ impl ProcTree {
         Ok(())
     }
 
-    /// Signals the descendants one by one. Only KILL also goes to those in the command's group.
-    fn signal_each(&mut self, signal: Signal) -> Result<(), NotPermitted> {
+    /// Signals the members in `scope` one by one. Only KILL also goes to the command's group.
+    fn signal_each(&mut self, scope: Scope, signal: Signal) -> Result<(), NotPermitted> {
         let mut members = self.members().unwrap_or_default();
         if signal != Signal::KILL {
             self.survey = Survey::of(&members, self.lineage.command);
             remove_nested(&mut members);
             members.retain(|process| !self.is_in_group(process));
         }
+        members.retain(|process| scope.includes(self.place_of(process)));
 
         let mut result = Ok(());
         for process in members.iter().filter_map(refresh).filter(|process| process.is_alive) {
@@ -91,7 +102,7 @@ impl ProcTree {
     /// Lists the members in `scope`. Returns `None` if `/proc` cannot be read.
     fn scan(&self, scope: Scope) -> Option<Vec<Process>> {
         let mut members = self.members().ok()?;
-        members.retain(|process| scope.includes(self.is_in_group(process)));
+        members.retain(|process| scope.includes(self.place_of(process)));
         Some(members)
     }
 
@@ -137,14 +148,14 @@ impl Tree for ProcTree {
         }
 
         let mut denied = false;
-        if scope != Scope::Detached {
+        if scope.includes(Place::Group) {
             denied |= self.signal_group(signal).is_err();
         }
 
         if kills_all && let Some(swept) = self.sweep() {
             denied |= swept.is_err();
         } else if scope != Scope::Group {
-            denied |= self.signal_each(signal).is_err();
+            denied |= self.signal_each(scope, signal).is_err();
         }
 
         if denied { Err(NotPermitted) } else { Ok(()) }

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 
 use crate::child::tree::{
-    NotPermitted, Process, Program, Scope, Tree, parse_pid, with_descendants,
+    NotPermitted, Place, Process, Program, Scope, Tree, parse_pid, with_descendants,
 };
 
 pub(super) struct GroupTree {
@@ -24,10 +24,15 @@ impl GroupTree {
         Self { command, groups: vec![command] }
     }
 
+    /// No process counts as a subgroup's, because the command's exit has orphaned them all.
+    fn place_of(&self, group: Option<Pid>) -> Place {
+        if group == Some(self.command) { Place::Group } else { Place::Outside }
+    }
+
     /// Returns the groups in `scope`, and forgets empty ones because their ids may be reused.
     fn groups(&mut self, scope: Scope) -> Vec<Pid> {
         self.groups.retain(|group| test_kill_process_group(*group) != Err(Errno::SRCH));
-        let is_wanted = |group: &Pid| scope.includes(*group == self.command);
+        let is_wanted = |group: &Pid| scope.includes(self.place_of(Some(*group)));
         self.groups.iter().copied().filter(is_wanted).collect()
     }
 
@@ -49,7 +54,7 @@ impl GroupTree {
                 self.groups.push(process.pid);
             }
 
-            let is_wanted = scope.includes(process.group == Some(self.command));
+            let is_wanted = scope.includes(self.place_of(process.group));
             if is_wanted && process.is_alive {
                 living += 1;
             }
@@ -84,7 +89,7 @@ impl Tree for GroupTree {
 
     fn programs(&self, scope: Scope) -> Option<Vec<Program>> {
         let is_wanted =
-            |group| self.groups.contains(&group) && scope.includes(group == self.command);
+            |group| self.groups.contains(&group) && scope.includes(self.place_of(Some(group)));
 
         let mut programs = Vec::new();
         for Process { pid, group, started, .. } in ps(&["-A"])? {
