@@ -38,9 +38,14 @@ use crate::base::failure::Failure;
 
 fn main() -> ExitCode {
     let end = match args::parse() {
-        // A panic must not exit with a code that has another meaning.
-        Ok(cli) => panic::catch_unwind(|| commands::execute(cli.command))
-            .unwrap_or_else(|_| Err(Failure::silent(Exit::Internal.code()))),
+        Ok(cli) => {
+            // This precedes any fork, so that the helpers inherit no password.
+            child::edit_command_line(args::passwords::blank);
+
+            // A panic must not exit with a code that has another meaning.
+            panic::catch_unwind(|| commands::execute(cli.command))
+                .unwrap_or_else(|_| Err(Failure::silent(Exit::Internal.code())))
+        }
         // The parser returns `--help` and `--version` as errors.
         Err(error) if !error.use_stderr() => view::print(&error.to_string()).map(|()| 0),
         Err(error) => {

@@ -7,7 +7,7 @@ use fencelock_store::{Clock, CredentialsProvider, StoreError, credentials::Passw
 
 use crate::{
     config::{
-        Config,
+        Config, Variables,
         tls::{Mode, Pem, Roots},
     },
     connect::Connector,
@@ -39,16 +39,18 @@ impl PostgresStore {
     ///
     /// Fails if the URL or a `PG*` environment variable is invalid.
     pub fn builder(url: &str) -> Result<Builder, StoreError> {
-        Builder::new(url)
+        Self::builder_with(url, Variables::All)
+    }
+
+    /// Works like [`builder`](Self::builder), but reads only these variables.
+    #[doc(hidden)] // For the command line.
+    pub fn builder_with(url: &str, variables: Variables) -> Result<Builder, StoreError> {
+        let config = Config::parse(url, variables)?;
+        Ok(Builder { config, implied_mode: None, clock: Clock::Boottime, rules: Rules::default() })
     }
 }
 
 impl Builder {
-    pub(crate) fn new(url: &str) -> Result<Self, StoreError> {
-        let config = Config::parse(url)?;
-        Ok(Self { config, implied_mode: None, clock: Clock::Boottime, rules: Rules::default() })
-    }
-
     /// Sets the password.
     pub fn password(mut self, password: impl Into<String>) -> Self {
         self.config.password = Some(Password::new(password));

@@ -46,4 +46,6 @@ mod store;
 mod sys;
 mod table;
 
+#[doc(hidden)] // For the command line.
+pub use self::config::Variables;
 pub use self::{builder::Builder, store::PostgresStore};

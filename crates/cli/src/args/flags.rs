@@ -1,6 +1,8 @@
 //! Maps command-line options to settings.
 
-use super::options::{MetaArgs, ModeArgs, OutageArgs, OutputArgs, StoreArgs, TtlArgs, WaitArgs};
+use super::options::{
+    MetaArgs, ModeArgs, OutageArgs, OutputArgs, RequiredTtlArgs, StoreArgs, TtlArgs, WaitArgs,
+};
 use super::{Acquire, Elect, Init, Ls, Release, Renew, Revoke, Run, Show};
 use crate::base::duration;
 use crate::settings::{Config, Key, Layer, Origin};
@@ -14,6 +16,13 @@ pub(crate) trait Flags {
 impl Flags for TtlArgs {
     fn add_to(&self, layer: &mut Layer) {
         layer.flag(Key::Ttl, self.ttl.as_ref());
+    }
+}
+
+impl Flags for RequiredTtlArgs {
+    fn add_to(&self, layer: &mut Layer) {
+        layer.flag(Key::Ttl, self.ttl.as_ref());
+        layer.needs_ttl = true;
     }
 }
 
@@ -110,6 +119,7 @@ impl Flags for Elect {
     fn add_to(&self, layer: &mut Layer) {
         add_all(layer, &[&self.ttl, &self.meta, &self.store, &self.output]);
         self.outage.add_to(layer);
+        layer.needs_store = true;
         // This has no flag here, but applies if it is set.
         layer.used.insert(Key::ForeignExitCode);
         layer.flag(Key::Restart, self.restart.as_ref());

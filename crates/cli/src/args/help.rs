@@ -67,7 +67,7 @@ pub(crate) fn with_codes(text: &str) -> String {
 pub(crate) fn run() -> String {
     with_codes(&format!(
         "Examples:
-  fencelock run nightly -- ./backup.sh           # one at a time on this machine
+  fencelock run nightly -- ./backup.sh           # for this user on this machine
   fencelock run nightly -n -- ./backup.sh        # exit with 75 if busy
   fencelock run nightly -w 10m --store redis://locks.example -- ./backup.sh
   fencelock run nightly --cron --store redis://locks.example -- ./backup.sh
@@ -79,10 +79,10 @@ pub(crate) fn run() -> String {
 The lock is held until the command exits. Closing standard input does not
 release it; send a signal to fencelock or to the command.
 
-When the command exits, processes left in its process group get --grace to
+When the command exits, the processes that it left running get --grace to
 finish under the lock. They then receive TERM, and KILL after another --grace.
-A daemon that left the group (setsid) keeps running without the lock, unless the
-job is stopped first. See the exact rules in docs/reference/commands.md.
+A daemon that left the session (setsid) keeps running without the lock, unless
+the job is stopped first. See the exact rules in docs/reference/commands.md.
 "
     ))
 }
@@ -113,7 +113,7 @@ At a terminal, COMMAND can prompt, and only its process group receives Ctrl-C.
 If COMMAND dies of that, `elect` exits. If it catches Ctrl-C and fails, press
 Ctrl-C again during the delay, which then lasts at least 2s.
 
-Processes that COMMAND leaves in its group are stopped as under `run`, but get
+Processes that COMMAND leaves running are stopped as under `run`, but get
 at most 1s before their TERM if COMMAND has failed.
 
 A store error at start-up is fatal (64, 69, 77 or 78). After that, a candidate

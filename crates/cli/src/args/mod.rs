@@ -9,6 +9,7 @@ mod help;
 mod identity;
 mod operator;
 mod options;
+pub(crate) mod passwords;
 pub(crate) mod usage;
 
 pub(crate) use flags::Flags;
@@ -25,7 +26,8 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use self::health::HealthArgs;
 use self::identity::FloorArgs;
 use self::options::{
-    MetaArgs, ModeArgs, NameArgs, OutageArgs, OutputArgs, SignalArgs, StoreArgs, TtlArgs, WaitArgs,
+    MetaArgs, ModeArgs, NameArgs, OutageArgs, OutputArgs, RequiredTtlArgs, SignalArgs, StoreArgs,
+    TtlArgs, WaitArgs,
 };
 
 /// Run any command under a distributed lock
@@ -101,6 +103,8 @@ enum OnlyRunCommand {
 /// cannot be renewed in time, COMMAND receives TERM and then KILL, and the exit code is 79. COMMAND
 /// runs in its own process group and inherits standard input and output. Signals are forwarded to
 /// it. Several names are acquired together or not at all.
+///
+/// Without a store, the lock is in a local file, which serves one user on one machine.
 #[derive(Debug, Args)]
 #[command(
     override_usage = "fencelock run [OPTIONS] <NAME>... -- <COMMAND>...\n       \
@@ -121,8 +125,8 @@ pub(crate) struct Run {
     ///
     /// One host runs the job, and the others skip it silently. The defaults become --no-wait, -E 0,
     /// --foreign-exit-code 65, --quiet, --min-hold 30s and --connect-timeout 20s, and any flag,
-    /// variable or file overrides them. A shorter --max-hold, or --max-ttl on a quorum, lowers the
-    /// default --min-hold.
+    /// variable or file overrides them. Only a flag or --config can make the job wait. A shorter
+    /// --max-hold, or --max-ttl on a quorum, lowers the default --min-hold.
     ///
     /// A skip exits with 0, so every host runs whatever follows this command. Put chains, pipes and
     /// monitoring pings inside the lock, as in -c 'backup && curl URL'. With a pipe, as in -c 'set -o
@@ -189,7 +193,8 @@ pub(crate) struct Run {
     /// Write the outcome to FILE as JSON
     ///
     /// FILE is replaced atomically when fencelock exits. The outcome is `ran`, `skipped`, `lost` or
-    /// `unavailable`, with the exit code, the wait and hold times, and the fencing token.
+    /// `unavailable`, with the exit code, the wait and hold times, the fencing token, and the number
+    /// of processes that had to be stopped after COMMAND.
     ///
     /// FILE must be a regular file or absent, in a writable directory. For anything else, including
     /// a symbolic link and `-`, the exit code is 64 and the lock is not taken. If the final write
@@ -222,10 +227,10 @@ impl Run {
 
 /// Run a command on the elected leader
 ///
-/// Start this on every candidate machine with the same --store. The leader runs COMMAND as `run`
-/// does, while the others wait. The longest-waiting candidate takes over when the leader exits, or
-/// within one TTL if it crashes. A leader that loses the lock or is revoked stops COMMAND and
-/// campaigns again. Each term is logged, unless you pass -q.
+/// Start this on every candidate machine with the same --store, which is required. The leader runs
+/// COMMAND as `run` does, while the others wait. The longest-waiting candidate takes over when the
+/// leader exits, or within one TTL if it crashes. A leader that loses the lock or is revoked stops
+/// COMMAND and campaigns again. Each term is logged, unless you pass -q.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::elect())]
 pub(crate) struct Elect {
@@ -292,7 +297,7 @@ pub(crate) struct Acquire {
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<OsString>,
     #[command(flatten)]
-    pub(crate) ttl: TtlArgs,
+    pub(crate) ttl: RequiredTtlArgs,
     #[command(flatten)]
     pub(crate) wait: WaitArgs,
     #[command(flatten)]
@@ -315,8 +320,8 @@ pub(crate) struct Acquire {
 
 /// Extend a lock taken with `acquire`
 ///
-/// The lock is held for at least --ttl from now; a renewal never shortens it. Without --ttl, it
-/// uses the default and not the original TTL. Exits with 79 if the token no longer holds the lock.
+/// The lock is held for at least --ttl from now; a renewal never shortens it. Exits with 79 if the
+/// token no longer holds the lock.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   FENCELOCK_TOKEN=$token fencelock renew nightly --ttl 10m
@@ -327,7 +332,7 @@ pub(crate) struct Renew {
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<OsString>,
     #[command(flatten)]
-    pub(crate) ttl: TtlArgs,
+    pub(crate) ttl: RequiredTtlArgs,
     /// Set the TTL even if that shortens the lease
     ///
     /// Only for locks taken with `acquire`: a running holder would not notice the earlier expiry.

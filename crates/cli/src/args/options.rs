@@ -44,6 +44,17 @@ pub(crate) struct TtlArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct RequiredTtlArgs {
+    /// Lease time to live (required)
+    ///
+    /// The lock expires after this long, so choose a time that outlasts the work. FENCELOCK_TTL or
+    /// a configuration file can set it instead. The range is 10ms to 24h. Durations look like
+    /// 500ms, 1.5s, 10m or 1h30m.
+    #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
+    pub(super) ttl: Option<String>,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
     /// Maximum time to wait [default: no limit]
     ///
@@ -130,8 +141,8 @@ pub(crate) struct StoreArgs {
     /// redis+sentinel://HOST,HOST/SERVICE/DB, redis+cluster://HOST,HOST, redis+unix:///SOCKET,
     /// postgres://USER@HOST:PORT/DATABASE?schema=fencelock or sqlite:/PATH. On PostgreSQL, every
     /// client needs the same schema, which is `public` if the URL names none. On SQLite, locks need
-    /// a file of their own. Repeat the flag for a quorum of independent Redis servers. Other local
-    /// users can see a password passed here, so prefer FENCELOCK_STORE or --store-password-file.
+    /// a file of their own. Repeat the flag for a quorum of independent Redis servers. The shell
+    /// that starts fencelock can show a password passed here, so prefer --store-password-file.
     #[arg(long, value_name = "URL")]
     pub(super) store: Vec<String>,
     /// Read the store's password from FILE

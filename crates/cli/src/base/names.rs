@@ -1,13 +1,15 @@
 //! Parses lock names from the command line.
 //!
-//! Control characters require `--name-hex`, so that a pasted newline cannot select a different
-//! lock.
+//! A name that looks like a mistake requires `--name-hex`, so that a pasted newline, a stray quote
+//! or a forgotten `--store` cannot select a different lock.
 
 use std::ffi::{OsStr, OsString};
 
 use fencelock::{LockName, store::shell::quoted, sync::Names};
 
 use crate::base::failure::Failure;
+use crate::base::scheme::is_store_url;
+use crate::base::stray;
 
 /// How names are written on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,9 +18,19 @@ pub(crate) enum NameEncoding {
     Hex,
 }
 
-/// Parses one name. Fails if it is empty, too long or wrongly encoded.
+/// Parses one name. Fails if it is empty, too long, wrongly encoded or has stray characters.
 pub(crate) fn parse(argument: &OsStr, encoding: NameEncoding) -> Result<LockName, Failure> {
     let bytes = bytes(argument, encoding)?;
+
+    let text = argument.to_string_lossy();
+    if let Some(problem) = stray::describe(&text) {
+        return Err(Failure::usage(format!(
+            "lock name `{text}` {problem}, so it would not exclude `{}`; correct it, or use \
+             --name-hex for a name that is meant",
+            stray::trim(&text)
+        )));
+    }
+
     LockName::new(bytes).map_err(|error| Failure::usage(format!("{error} (NAME)")))
 }
 
@@ -59,9 +71,7 @@ pub(crate) fn shown(names: &Names) -> String {
 
 /// Formats names as shell arguments, for a command that a message suggests.
 pub(crate) fn shell_words<'n>(names: impl IntoIterator<Item = &'n LockName> + Clone) -> String {
-    // A name that is displayed with escapes can only be passed in hexadecimal.
-    let is_text = |name: &LockName| name.as_str().is_some_and(|text| text == name.to_string());
-    let all_text = names.clone().into_iter().all(is_text);
+    let all_text = names.clone().into_iter().all(can_be_text);
     let words: Vec<String> = names
         .into_iter()
         .map(|name| if all_text { quoted(&name.to_string()) } else { hex::encode(name.as_bytes()) })
@@ -77,6 +87,12 @@ pub(crate) fn shell_words<'n>(names: impl IntoIterator<Item = &'n LockName> + Cl
     format!("{prefix}{}", words.join(" "))
 }
 
+/// Returns whether a name can be passed as it is displayed, without `--name-hex`.
+fn can_be_text(name: &LockName) -> bool {
+    let shown = OsString::from(name.to_string());
+    parse(&shown, NameEncoding::Text).is_ok_and(|parsed| parsed == *name)
+}
+
 fn bytes(argument: &OsStr, encoding: NameEncoding) -> Result<Vec<u8>, Failure> {
     let Some(text) = argument.to_str() else {
         return Err(Failure::usage(
@@ -86,6 +102,11 @@ fn bytes(argument: &OsStr, encoding: NameEncoding) -> Result<Vec<u8>, Failure> {
 
     match encoding {
         NameEncoding::Hex => from_hex(text),
+        // The text is not repeated, because it may contain a password.
+        NameEncoding::Text if is_store_url(text) => Err(Failure::usage(
+            "a store's URL was given as a lock name; put --store before each URL, or use \
+             --name-hex for a name that is meant",
+        )),
         NameEncoding::Text if text.chars().any(char::is_control) => Err(Failure::usage(format!(
             "lock name `{}` contains a control character; use --name-hex for binary names",
             text.escape_debug()
@@ -126,6 +147,7 @@ mod tests {
             (&["{order}:a"], "'{order}:a'"),
             (&["$HOME"], "'$HOME'"),
             (&["-x"], "-- -x"),
+            (&["a "], "--name-hex 6120"),
             (&["x\u{202e}y"], "--name-hex 78e280ae79"),
         ] {
             let names: Result<Vec<_>, _> = names.iter().copied().map(LockName::new).collect();

@@ -1,7 +1,7 @@
 //! Detects the characters that environment files and missing shells leave around a value.
 //!
 //! Stray spaces, quotes and carriage returns are never removed, because that could move an existing
-//! lock. They cause a warning, or the value is refused.
+//! lock. The value is refused instead.
 
 /// Returns `text` without surrounding whitespace, quotes and byte order marks.
 pub(crate) fn trim(text: &str) -> &str {
@@ -14,6 +14,8 @@ pub(crate) fn describe(text: &str) -> Option<&'static str> {
         Some("ends with a carriage return, as left by a file with CRLF line endings")
     } else if text.trim() != text {
         Some("starts or ends with whitespace")
+    } else if text.starts_with('\u{feff}') {
+        Some("starts with a byte order mark")
     } else if text.starts_with(['"', '\'']) && text.ends_with(['"', '\'']) {
         Some("is enclosed in quotes")
     } else {

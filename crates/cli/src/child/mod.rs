@@ -46,7 +46,7 @@ pub(crate) use capture::capture;
 pub(crate) use clock::{Clock, Deadline};
 pub(crate) use keyboard::is_keyboard_interrupt;
 pub(crate) use outcome::{Notice, Outcome, Stop, StopReason};
-pub(crate) use platform::{parent_of, start_time};
+pub(crate) use platform::{edit_command_line, parent_of, start_time};
 pub(crate) use probe::probe;
 pub(crate) use signals::{ForwardTo, Signals, defer_reloads, die_of, suspend};
 pub(crate) use spawn::{SpawnError, spawn};

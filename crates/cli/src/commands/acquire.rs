@@ -17,7 +17,7 @@ use crate::view::{self, Record};
 pub(super) fn execute(arguments: &Acquire) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     context.check_lease(context.settings.ttl.as_ref())?;
-    let names = context.names(&arguments.names, arguments.name.encoding())?;
+    let names = names::parse_all(&arguments.names, arguments.name.encoding())?;
     let mode = guard::mode_of(&context.settings, &names)?;
 
     // Install before any thread starts, so that all threads inherit the signal mask.

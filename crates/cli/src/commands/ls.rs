@@ -17,7 +17,6 @@ use crate::view::{self, Record};
 pub(super) fn execute(arguments: &Ls) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let prefix = names::prefix(arguments.prefix.as_deref(), arguments.name.encoding())?;
-    context.warn_of_store_urls(arguments.prefix.as_slice());
 
     let client = context.store.open()?;
     context::block_on(async {

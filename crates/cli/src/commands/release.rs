@@ -27,7 +27,7 @@ pub(super) fn execute(arguments: &Release) -> Result<u8, Failure> {
     let token = token::read(&arguments.token);
     let valid_token = token.as_ref().ok().map(Credential::token);
     let context = Context::load_for(arguments, valid_token)?;
-    let names = context.names(&arguments.names, arguments.name.encoding())?;
+    let names = names::parse_all(&arguments.names, arguments.name.encoding())?;
     let token = token?;
 
     context.with_warm_client(async |client| {
@@ -38,7 +38,7 @@ pub(super) fn execute(arguments: &Release) -> Result<u8, Failure> {
 
 fn execute_forced(arguments: &Release) -> Result<u8, Failure> {
     let context = Context::load_for(arguments, None)?;
-    let names = context.names(&arguments.names, arguments.name.encoding())?;
+    let names = names::parse_all(&arguments.names, arguments.name.encoding())?;
     if arguments.holder.is_some() && names.len() > 1 {
         return Err(Failure::usage("--holder takes exactly one lock name"));
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Client, LockName, admin::Inspection, sync::Names, token::TokenLease};
+use fencelock::{Client, LockName, admin::Inspection, token::TokenLease};
 
 use super::token;
 use crate::args::Renew;
@@ -18,7 +18,7 @@ pub(super) fn execute(arguments: &Renew) -> Result<u8, Failure> {
     let valid_token = token.as_ref().ok().map(Credential::token);
     let context = Context::load_for(arguments, valid_token)?;
     context.check_lease(context.settings.ttl.as_ref())?;
-    let names = context.names(&arguments.names, arguments.name.encoding())?;
+    let names = names::parse_all(&arguments.names, arguments.name.encoding())?;
 
     let token = token?;
     if arguments.exact && Parent::holds(token.token()) {
@@ -54,29 +54,14 @@ pub(super) fn execute(arguments: &Renew) -> Result<u8, Failure> {
         context::close(client).await;
 
         let left = renewed?;
-        report(&context, &names, left, &store);
+        context.console.detail(|| {
+            format!("renewed {}: {} left [{store}]", names::shown(&names), duration::show(left))
+        });
         if context.settings.json {
             view::print(&lines)?;
         }
         Ok(0)
     })
-}
-
-/// Reports how much time is left after a renewal.
-fn report(context: &Context, names: &Names, left: Duration, store: &str) {
-    let what = names::shown(names);
-    let left = duration::show(left);
-
-    if context.settings.ttl.is_some() {
-        context.console.detail(|| format!("renewed {what}: {left} left [{store}]"));
-    } else {
-        // The default may be below the original TTL, so a long lease could end unexpectedly.
-        context.console.notice(&format!(
-            "renewed {what}: {left} left [{store}]; without --ttl, renewal uses the default \
-             of {}, not the original TTL",
-            duration::show(context.ttl())
-        ));
-    }
 }
 
 /// Builds the record of a renewed lock, with the holder's details if the store still has them.

@@ -4,13 +4,15 @@ use fencelock::admin::Inspection;
 
 use crate::args::Resize;
 use crate::base::failure::Failure;
+use crate::base::names;
 use crate::locking::context::Context;
 use crate::settings::LockMode;
 use crate::view::{self, Record};
 
 pub(super) fn execute(arguments: &Resize) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
-    let names = context.names(std::slice::from_ref(&arguments.name), arguments.names.encoding())?;
+    let names =
+        names::parse_all(std::slice::from_ref(&arguments.name), arguments.names.encoding())?;
     let name = names.first();
     let limit = arguments.limit;
 

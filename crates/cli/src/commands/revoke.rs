@@ -18,7 +18,8 @@ use crate::view::{self, Record};
 
 pub(super) fn execute(arguments: &Revoke) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
-    let names = context.names(std::slice::from_ref(&arguments.name), arguments.names.encoding())?;
+    let names =
+        names::parse_all(std::slice::from_ref(&arguments.name), arguments.names.encoding())?;
 
     context.with_warm_client(async |client| match arguments.holder {
         Some(number) => {

@@ -8,6 +8,7 @@ use std::time::Instant;
 use self::report::{Progress, Report};
 use crate::args::Run;
 use crate::base::failure::Failure;
+use crate::base::names;
 use crate::child::CommandCount;
 use crate::locking::context::Context;
 use crate::locking::guard;
@@ -27,7 +28,7 @@ pub(super) fn execute(arguments: &Run) -> Result<u8, Failure> {
 fn run(arguments: &Run, progress: &mut Progress) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let encoding = arguments.name.encoding();
-    let names = context.names(&arguments.names, encoding)?;
+    let names = names::parse_all(&arguments.names, encoding)?;
     missing_separator::warn(&context.console, &arguments.names, &arguments.command);
     let mode = guard::mode_of(&context.settings, &names)?;
     let floor = arguments.floor.parse(mode)?;
@@ -56,11 +57,11 @@ fn run(arguments: &Run, progress: &mut Progress) -> Result<u8, Failure> {
     runner::with_runner(&context, job, CommandCount::One, async |runner, watchdog, signals| {
         let mutex = arguments.identity.apply(runner.client.mutexes(&names))?;
         let began = Instant::now();
-        let end = match runner.run(mutex, watchdog, signals).await {
-            Ok(ended) => runner.conclude(&ended),
-            Err(failure) => Err(failure),
+        let (left_behind, end) = match runner.run(mutex, watchdog, signals).await {
+            Ok(ended) => (ended.outcome.left_behind, runner.conclude(&ended)),
+            Err(failure) => (0, Err(failure)),
         };
-        *progress = Progress::new(began, runner.grant.get(), &end);
+        *progress = Progress::new(began, runner.grant.get(), left_behind, &end);
         end
     })
 }

@@ -9,6 +9,7 @@ use super::other_dialect;
 use crate::args::Show;
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;
+use crate::base::names;
 use crate::base::{console::clean, notices};
 use crate::locking::context::{self, Context};
 use crate::settings::Dialect;
@@ -24,7 +25,7 @@ enum Finding {
 
 pub(super) fn execute(arguments: &Show) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
-    let names = context.names(&arguments.names, arguments.name.encoding())?;
+    let names = names::parse_all(&arguments.names, arguments.name.encoding())?;
 
     let mut clients = Vec::new();
     for dialect in context.store.dialects() {

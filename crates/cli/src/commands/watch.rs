@@ -31,7 +31,6 @@ struct Event {
 pub(super) fn execute(arguments: &Watch) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let name = names::parse(&arguments.name, arguments.names.encoding())?;
-    context.warn_of_store_urls(std::slice::from_ref(&arguments.name));
 
     let interval = duration::parse(&arguments.interval)
         .map_err(|problem| Failure::usage(format!("--interval {problem}")))?;

@@ -1,23 +1,19 @@
 //! Loads the settings, console and store for a subcommand, and converts its library errors.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fencelock::{Client, ErrorKind, config::QuorumBuilder, sync::Names, token::Token};
+use fencelock::{Client, ErrorKind, config::QuorumBuilder, token::Token};
 
 use crate::args::Flags;
 use crate::base::console::Console;
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;
-use crate::base::names::NameEncoding;
-use crate::base::{names, notices, stray};
+use crate::base::{names, notices};
 use crate::child::{self, ForwardTo};
 use crate::locking::store::Store;
-use crate::settings::{
-    Key, Layer, LockMode, Origin, Settings, Sourced, is_store_url, mark_ignored,
-};
+use crate::settings::{Key, Layer, LockMode, Origin, Settings, Sourced, mark_ignored};
 
 /// The state shared by the steps of one subcommand.
 #[derive(Debug)]
@@ -100,36 +96,6 @@ impl Context {
         };
         for line in &settings.sources {
             console.detail(|| mark_ignored(line, why_ignored));
-        }
-    }
-
-    /// Parses lock names, and warns if one has stray characters or was meant for `--store`.
-    pub(crate) fn names(
-        &self,
-        arguments: &[OsString],
-        encoding: NameEncoding,
-    ) -> Result<Names, Failure> {
-        let names = names::parse_all(arguments, encoding)?;
-        self.warn_of_store_urls(arguments);
-
-        for name in arguments.iter().filter_map(|name| name.to_str()) {
-            if let Some(problem) = stray::describe(name) {
-                let intended = stray::trim(name);
-                self.console.warning(&format!(
-                    "lock name `{name}` {problem}, so it does not exclude `{intended}`"
-                ));
-            }
-        }
-        Ok(names)
-    }
-
-    /// Warns about `--store A B C`, which selects only A. A URL is still a valid lock name.
-    pub(crate) fn warn_of_store_urls(&self, names: &[OsString]) {
-        if names.iter().any(|name| name.to_str().is_some_and(is_store_url)) {
-            self.console.warning(
-                "a store URL was given as a lock name, so that server is not used and other \
-                 clients can read any password in it; for a quorum, repeat --store before each URL",
-            );
         }
     }
 

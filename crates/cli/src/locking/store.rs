@@ -222,7 +222,7 @@ impl Store {
     }
 
     fn builder_with(&self, node: &Node, dialect: Dialect, prefix: Option<&str>) -> ClientBuilder {
-        let mut builder = Client::builder(node.client_url());
+        let mut builder = node.builder();
         if let Some(timeout) = self.connect_timeout {
             builder = builder.connect_timeout(timeout);
         }
@@ -249,7 +249,7 @@ impl Store {
     /// Returns a node's name for messages: its URL without the password, or a placeholder if the
     /// URL is invalid, because the password could then be anywhere in it.
     pub(crate) fn label(&self, node: &Node) -> String {
-        let is_valid = Client::builder(node.client_url()).build().is_ok()
+        let is_valid = node.builder().build().is_ok()
             || self.builder(node, self.selected_dialect()).build().is_ok();
         if is_valid { node.shown() } else { "(invalid URL)".to_owned() }
     }
@@ -374,6 +374,11 @@ impl Store {
 impl Node {
     fn new(url: String) -> Self {
         Self { url, password: None, url_with_user: None }
+    }
+
+    fn builder(&self) -> ClientBuilder {
+        // The other `PG*` variables are for the job's own `psql`.
+        Client::builder(self.client_url()).login_variables_only()
     }
 
     /// Returns the URL for the library, which masks its secrets. Do not print it.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Key, Layer, Origin, effective_value, stores, value};
+use super::{Config, Key, Layer, Origin, Settings, effective_value, stores, value};
 use crate::base::duration;
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;
@@ -49,6 +49,31 @@ fn min_hold(layers: &[Layer]) -> Result<Duration, Failure> {
         min_hold = min_hold.min(max_ttl);
     }
     Ok(min_hold)
+}
+
+/// Fails if the job would wait because of a setting that applies to every call of this user.
+pub(super) fn check_wait(settings: &Settings, layers: &[Layer]) -> Result<(), Failure> {
+    let origin = match &settings.wait {
+        Some(wait) if wait.value.is_zero() => None,
+        Some(wait) => Some(&wait.origin),
+        // Only `no-wait = false` leaves the wait without a limit.
+        None => layers.iter().find_map(|layer| layer.get(Key::NoWait)).map(|off| &off.origin),
+    };
+    let Some(origin) = origin else { return Ok(()) };
+
+    let is_meant_for_job = match origin {
+        Origin::Variable(_) => false,
+        Origin::File { .. } => matches!(settings.config, Config::File(_)),
+        _ => true,
+    };
+    if is_meant_for_job {
+        return Ok(());
+    }
+
+    Err(origin.fail(
+        "would make every host run this --cron job in turn; pass --no-wait to run it once, or \
+         --wait if that is intended",
+    ))
 }
 
 /// Returns the failure for a call without a store. `inaccessible` describes the files that might

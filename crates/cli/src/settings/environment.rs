@@ -1,13 +1,17 @@
 //! Reads settings from `FENCELOCK_*` variables.
 //!
-//! The variables that describe an enclosing lock are skipped. Any other unknown name causes a
-//! warning.
+//! A variable that was probably meant as a setting is refused, because ignoring it could select
+//! another lock. Other unknown ones are allowed, because images and Kubernetes set some.
 
 use std::env;
+use std::ffi::OsStr;
 
-use super::key::{Key, PREFIX, suggest};
+use super::address::sqlite_path;
+use super::key::{Key, PREFIX, misspelt};
 use super::layer::{Layer, Origin};
+use crate::base::exit::Exit;
 use crate::base::failure::Failure;
+use crate::base::scheme::is_store_url;
 use crate::base::stray;
 
 /// The variables of an enclosing `run` that a command must not inherit.
@@ -17,20 +21,22 @@ pub(crate) const LEASE_VARIABLES: [&str; 4] =
 /// Reads the environment, and returns a warning if it has unknown variables.
 ///
 /// # Errors
-/// Fails on an empty or non-UTF-8 value. An empty `FENCELOCK_STORE` must not select the default.
+/// Fails on a mistyped variable, and on an empty or non-UTF-8 value. An empty `FENCELOCK_STORE`
+/// must not select the default.
 pub(super) fn read() -> Result<(Layer, Option<String>), Failure> {
     let mut layer = Layer::default();
     let mut unknown = Vec::new();
 
     for (variable, value) in env::vars_os() {
         let Some(variable) = variable.to_str() else { continue };
-        // An environment file can leave a byte order mark or a space before the name.
-        let is_ours = stray::trim(variable).starts_with(PREFIX);
-        if !is_ours || LEASE_VARIABLES.contains(&variable) {
+        if !resembles_ours(variable) || LEASE_VARIABLES.contains(&variable) {
             continue;
         }
         let Some(key) = Key::of_variable(variable) else {
-            unknown.push(variable.to_owned());
+            refuse_slip(variable, &value)?;
+            if variable.starts_with(PREFIX) {
+                unknown.push(variable.to_owned());
+            }
             continue;
         };
 
@@ -54,44 +60,58 @@ pub(super) fn read() -> Result<(Layer, Option<String>), Failure> {
     Ok((layer, warning(unknown)))
 }
 
+/// Returns whether a variable starts with the prefix, apart from case, stray characters and a typo.
+fn resembles_ours(variable: &str) -> bool {
+    let start: String = stray::trim(variable).chars().take(PREFIX.len()).collect();
+    strsim::osa_distance(&start.to_uppercase(), PREFIX) <= 2
+}
+
+/// Fails if an unknown variable was probably meant as a setting.
+fn refuse_slip(variable: &str, value: &OsStr) -> Result<(), Failure> {
+    let Some(key) = meant(variable, &value.to_string_lossy()) else { return Ok(()) };
+
+    let message = format!(
+        "{} is not a setting, and ignoring it could select another lock; did you mean {}? \
+         Otherwise unset or rename it",
+        shown(variable),
+        key.variable()
+    );
+    Err(Failure::new(Exit::Config, message))
+}
+
+/// Returns the setting that an unknown variable was probably meant as.
+fn meant(variable: &str, value: &str) -> Option<Key> {
+    let variable = stray::trim(variable);
+    let Some(name) = variable.strip_prefix(PREFIX) else {
+        // The slip is in the prefix.
+        let variable = variable.to_uppercase();
+        let is_near = |key: &Key| strsim::osa_distance(&variable, &key.variable()) <= 1;
+        return Key::ALL.into_iter().find(is_near);
+    };
+
+    // Other parts of a name are common words, such as `PORT` in `EXPORT_TOKEN`.
+    if name == "PREFIX" {
+        return Some(Key::Prefix);
+    }
+    if let Some(name) = misspelt(name, Key::ALL.map(Key::name)) {
+        return Key::of_name(name);
+    }
+
+    // `redis:7` is an image, but a SQLite URL needs no slash.
+    let value = stray::trim(value);
+    if is_store_url(value) || sqlite_path(value).is_some() { Some(Key::Store) } else { None }
+}
+
 fn warning(mut unknown: Vec<String>) -> Option<String> {
     if unknown.is_empty() {
         return None;
     }
 
     unknown.sort();
-    let known = Key::ALL.map(Key::name);
-    let named: Vec<String> = unknown
-        .iter()
-        .map(|variable| match suggest(bare(variable), known).and_then(Key::of_name) {
-            Some(key) => format!("{} (did you mean {}?)", shown(variable), key.variable()),
-            None => shown(variable),
-        })
-        .collect();
-    Some(format!("ignoring unknown environment variables: {}", named.join(", ")))
-}
-
-fn bare(variable: &str) -> &str {
-    stray::trim(variable).trim_start_matches(PREFIX)
+    Some(format!("ignoring unknown environment variables: {}", unknown.join(", ")))
 }
 
 /// Quotes a name if that is needed to see its stray characters.
 fn shown(variable: &str) -> String {
     if stray::trim(variable) == variable { variable.to_owned() } else { format!("{variable:?}") }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn unknown_variables_are_named_in_one_line() {
-        let unknown = ["FENCELOCK_TLL", "FENCELOCK_STORES", "FENCELOCK_VERSION"];
-        let warning = warning(unknown.map(str::to_owned).into());
-        let warning = warning.expect("a warning");
-        assert!(warning.contains("FENCELOCK_TLL (did you mean FENCELOCK_TTL?)"), "{warning}");
-        assert!(warning.contains("FENCELOCK_STORES (did you mean FENCELOCK_STORE?)"), "{warning}");
-        assert!(warning.ends_with("FENCELOCK_VERSION"), "unexpected suggestion: {warning}");
-        assert!(!warning.contains('\n'));
-    }
 }

@@ -45,7 +45,7 @@ pub(super) fn read_all(config: &Config) -> Result<Files, Failure> {
         Config::UserWide => files.global = files.read_user_file()?,
         Config::File(path) => {
             let text = text_of(path)?;
-            files.global = parse(path, &text, &mut files.warnings)?;
+            files.global = parse(path, &text)?;
             // A failed template can leave an empty file, whereas /dev/null is deliberate.
             if files.global.is_empty() && path.is_file() {
                 files.warnings.push(format!(
@@ -114,7 +114,7 @@ impl Files {
             }
             _ => {
                 let text = text_of(path)?;
-                parse(path, &text, &mut self.warnings)
+                parse(path, &text)
             }
         }
     }
@@ -160,7 +160,7 @@ fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-fn parse(path: &Path, text: &str, warnings: &mut Vec<String>) -> Result<Layer, Failure> {
+fn parse(path: &Path, text: &str) -> Result<Layer, Failure> {
     let table = DeTable::parse(text).map_err(|error| syntax_error(path, text, &error))?;
 
     let shared = Arc::new(path.to_owned());
@@ -173,7 +173,7 @@ fn parse(path: &Path, text: &str, warnings: &mut Vec<String>) -> Result<Layer, F
 
         let origin = Origin::File { path: Arc::clone(&shared), line, key };
         match key {
-            Key::Meta => read_meta(&mut layer, text, &origin, value, warnings)?,
+            Key::Meta => read_meta(&mut layer, text, &origin, value)?,
             Key::Store => read_stores(&mut layer, &origin, value.get_ref())?,
             _ => {
                 let value = scalar(value.get_ref()).ok_or_else(|| {
@@ -222,7 +222,6 @@ fn read_meta(
     text: &str,
     origin: &Origin,
     value: &Spanned<DeValue<'_>>,
-    warnings: &mut Vec<String>,
 ) -> Result<(), Failure> {
     let DeValue::Table(table) = value.get_ref() else {
         return Err(origin.fail("must be a table: `[meta]`, followed by `key = \"value\"` lines"));
@@ -240,16 +239,16 @@ fn read_meta(
         let name = name.get_ref();
         let shown = name.escape_debug();
         let normalised = name.to_lowercase().replace('_', "-");
-        let is_setting = Key::of_name(&normalised).is_some();
-        let hint = if is_setting { "; to use it as a setting, move it above [meta]" } else { "" };
+        if Key::of_name(&normalised).is_some() {
+            return Err(own.fail(&format!(
+                "entry `{shown}` would be only metadata, and not the setting; move it above \
+                 [meta], or rename it"
+            )));
+        }
 
         let Some(value) = scalar(value.get_ref()) else {
-            return Err(own.fail(&format!("entry `{shown}` must be a string{hint}")));
+            return Err(own.fail(&format!("entry `{shown}` must be a string")));
         };
-
-        if is_setting {
-            warnings.push(format!("{own} entry `{shown}` is only metadata{hint}"));
-        }
         layer.add_meta(own, format!("{name}={value}"));
     }
     Ok(())
@@ -289,8 +288,7 @@ mod tests {
     #[test]
     fn unknown_key_reports_line_and_suggestion() {
         let failure =
-            parse(Path::new("f.toml"), "# c\nttl = \"3s\"\nstroe = \"x\"\n", &mut Vec::new())
-                .expect_err("unknown");
+            parse(Path::new("f.toml"), "# c\nttl = \"3s\"\nstroe = \"x\"\n").expect_err("unknown");
         assert_eq!(failure.code(), 78);
         assert_eq!(
             failure.message(),
@@ -303,7 +301,7 @@ mod tests {
         for (text, line) in
             [("ttl = \n", "1"), ("ttl = \"1s\"\n[[meta]]\n", "2"), ("\nttl = [1]", "2")]
         {
-            let failure = parse(Path::new("f.toml"), text, &mut Vec::new()).expect_err(text);
+            let failure = parse(Path::new("f.toml"), text).expect_err(text);
             let message = failure.message().expect("a message");
             assert!(message.starts_with(&format!("f.toml:{line}:")), "{message}");
             assert!(!message.contains('\n'), "{message}");

@@ -138,12 +138,7 @@ pub(crate) fn suggest<'a>(
     let written = written.to_lowercase().replace('_', "-");
     let candidates: Vec<&str> = candidates.into_iter().collect();
 
-    let closest = candidates
-        .iter()
-        .map(|candidate| (*candidate, strsim::damerau_levenshtein(&written, candidate)))
-        .filter(|&(candidate, edits)| is_likely_typo(candidate, edits))
-        .min_by_key(|&(_, edits)| edits);
-    if let Some((candidate, _)) = closest {
+    if let Some(candidate) = misspelt(&written, candidates.iter().copied()) {
         return Some(candidate);
     }
 
@@ -156,6 +151,20 @@ pub(crate) fn suggest<'a>(
         [only] => Some(only),
         _ => None,
     }
+}
+
+/// Works like [`suggest`], but matches no part of a longer candidate.
+pub(super) fn misspelt<'a>(
+    written: &str,
+    candidates: impl IntoIterator<Item = &'a str>,
+) -> Option<&'a str> {
+    let written = written.to_lowercase().replace('_', "-");
+    candidates
+        .into_iter()
+        .map(|candidate| (candidate, strsim::damerau_levenshtein(&written, candidate)))
+        .filter(|&(candidate, edits)| is_likely_typo(candidate, edits))
+        .min_by_key(|&(_, edits)| edits)
+        .map(|(candidate, _)| candidate)
 }
 
 fn is_likely_typo(candidate: &str, edits: usize) -> bool {

@@ -106,6 +106,10 @@ pub(crate) struct Layer {
     pub(crate) is_for_quorum: bool,
     /// Whether `--cron` was given. Only the command line sets this.
     pub(crate) is_cron: bool,
+    /// Whether the command refuses the default TTL. Only the command line sets this.
+    pub(crate) needs_ttl: bool,
+    /// Whether the command refuses the default store. Only the command line sets this.
+    pub(crate) needs_store: bool,
     /// Whether the command prints the source of each setting. Only the command line sets this.
     pub(crate) lists_sources: bool,
 }
@@ -165,11 +169,7 @@ impl Layer {
         let mut warnings = Vec::new();
         for Sourced { value: pair, origin } in &mut self.meta {
             let Some((name, value)) = pair.split_once('=') else { continue };
-            let is_misplaced_store = matches!(origin, Origin::File { .. })
-                && name.eq_ignore_ascii_case(Key::Store.name())
-                && value.contains(['@', '=', ':']);
-            let is_secret = is_misplaced_store
-                || name.to_lowercase().ends_with("password")
+            let is_secret = name.to_lowercase().ends_with("password")
                 || redact(value) != value
                 || without_password(value) != value;
 

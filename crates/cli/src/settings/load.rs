@@ -2,7 +2,7 @@
 
 use fencelock::token::Token;
 
-use super::parent::Parent;
+use super::parent::{self, Parent};
 use super::{
     Config, Key, Layer, Origin, Settings, address, cron, environment, file, stores_in, warnings,
 };
@@ -28,9 +28,11 @@ impl Settings {
             _ => false,
         };
 
+        let mut seen_formats = parent::key_formats([&environment, &files.local, &files.global]);
         let mut inherited = Layer::default();
         let mut fallback = Layer::default();
         if let Some(parent) = &parent {
+            seen_formats.extend(parent.seen_formats.iter().cloned());
             environment.remove(Key::Store);
             if is_parents_lock {
                 inherited = parent.lock_layer();
@@ -42,12 +44,16 @@ impl Settings {
                 }
             } else if parent.defaulted {
                 fallback = parent.store_layer(Origin::ParentDefault);
-            } else {
+            } else if flags.stores().is_empty() {
                 inherited = parent.store_layer(Origin::Parent(Key::Store));
+                fallback = parent.format_layer();
+                for layer in [&mut environment, &mut files.local, &mut files.global] {
+                    parent.remove_seen_formats(layer);
+                }
             }
         }
 
-        let is_cron = flags.is_cron;
+        let Layer { is_cron, needs_ttl, needs_store, .. } = flags;
         let mut layers = vec![flags, environment, inherited, files.local, files.global, fallback];
         if is_cron {
             let defaults = cron::defaults(&layers)?;
@@ -61,6 +67,7 @@ impl Settings {
         }
 
         let mut settings = Self::merge(&layers)?;
+        settings.seen_formats = seen_formats;
         settings.restore_passwords(&layers)?;
         if let Some(parent) = &parent {
             parent.complete(&mut settings);
@@ -69,6 +76,9 @@ impl Settings {
         if is_cron && !settings.has_explicit_store() {
             return Err(cron::missing_store(&files.inaccessible));
         }
+        if is_cron {
+            cron::check_wait(&settings, &layers)?;
+        }
 
         for problem in files.inaccessible {
             let warning = settings.tolerate_inaccessible(&problem)?;
@@ -76,15 +86,20 @@ impl Settings {
         }
         messages.extend(warnings::unstable_paths(&settings));
 
-        if let Some(parent) = parent
-            && !is_parents_lock
-        {
+        if needs_store && !settings.has_explicit_store() {
+            return Err(Failure::usage(MISSING_STORE));
+        }
+        if needs_ttl && settings.ttl.is_none() {
+            return Err(Failure::usage(MISSING_TTL));
+        }
+
+        if !is_parents_lock {
             let own_file = match settings.config {
                 Config::File(_) => &layers[GLOBAL_FILE],
                 Config::Search | Config::UserWide | Config::Disabled => &layers[LOCAL_FILE],
             };
-            let disagreements = warnings::nested_call(&settings, &parent, own_file)?;
-            messages.extend(disagreements);
+            let warning = warnings::ignored_store(&settings, own_file)?;
+            messages.extend(warning);
         }
 
         for message in messages {
@@ -155,6 +170,11 @@ impl Settings {
         Ok(())
     }
 }
+
+const MISSING_STORE: &str = "an election requires a store, because the default one would give \
+    each user and machine its own leader; pass --store, which can be sqlite:PATH on one machine";
+const MISSING_TTL: &str = "--ttl is required, because nothing renews this lock automatically; \
+    choose a time that outlasts the work, or use `fencelock run`, which renews its lock";
 
 /// The index of `./fencelock.toml` among the layers.
 const LOCAL_FILE: usize = 3;

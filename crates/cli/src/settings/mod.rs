@@ -24,9 +24,10 @@ pub(crate) use layer::{Config, Layer, Origin, Sourced};
 pub(crate) use mode::LockMode;
 pub(crate) use parent::Parent;
 pub(crate) use sources::mark_ignored;
-pub(crate) use value::{Dialect, OnLost, Restart, choices, is_store_url};
+pub(crate) use value::{Dialect, OnLost, Restart, choices};
 pub(crate) use xdg::UserPath;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::console::Level;
@@ -47,6 +48,8 @@ pub(crate) struct Settings {
     pub(crate) password_withheld: bool,
     pub(crate) dialect: Option<Sourced<Dialect>>,
     pub(crate) key_prefix: Option<Sourced<String>>,
+    /// What variables and files have said about the dialect and key prefix, for nested calls.
+    seen_formats: BTreeSet<String>,
     /// The maximum ttl on a quorum.
     pub(crate) max_ttl: Option<Sourced<Duration>>,
     /// Set if local stores are rejected.
@@ -135,6 +138,7 @@ impl Settings {
             password_withheld: false,
             dialect: effective(layers, Key::Dialect, value::dialect)?,
             key_prefix: effective(layers, Key::Prefix, value::key_prefix)?,
+            seen_formats: BTreeSet::new(),
             max_ttl: effective(layers, Key::MaxTtl, value::ttl)?,
             distributed: enabled(layers, Key::Distributed)?,
             ttl: effective(layers, Key::Ttl, value::ttl)?,

@@ -2,7 +2,11 @@
 //!
 //! `FENCELOCK_STORE` alone does not show whether a user chose the store, or which key format the
 //! parent uses. The parent therefore also exports a [`Parent`] record.
+//!
+//! A call that inherits the store inherits the dialect and key prefix too, unless it has its own.
+//! A variable or file that the parent also read is not its own: a flag may have overridden it.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 use std::{env, fs};
@@ -10,11 +14,13 @@ use std::{env, fs};
 use fencelock::token::Token;
 use serde::{Deserialize, Serialize};
 
-use super::{Key, Layer, Origin, Settings, Sourced};
+use super::{Dialect, Key, Layer, Origin, Settings, Sourced};
 use crate::base::redact::has_store_password;
 
 /// Outside the `FENCELOCK_` namespace, because it is not a setting.
 const VARIABLE: &str = "_FENCELOCK_PARENT";
+/// The settings that select the keys within a store.
+const FORMAT_KEYS: [Key; 2] = [Key::Dialect, Key::Prefix];
 
 /// Describes the store of a `run` or `elect` to nested calls.
 #[derive(Debug, Deserialize, Serialize)]
@@ -23,8 +29,11 @@ pub(crate) struct Parent {
     store: String,
     /// Whether the store is the default one, which no user selected.
     pub(super) defaulted: bool,
-    pub(super) dialect: String,
-    pub(super) key_prefix: Option<String>,
+    dialect: String,
+    key_prefix: Option<String>,
+    /// The results of [`key_formats`] in the enclosing calls.
+    #[serde(default)]
+    pub(super) seen_formats: BTreeSet<String>,
     /// Identifies the exported token, since a script may reassign `FENCELOCK_TOKEN`.
     token_id: Option<String>,
     max_ttl: Option<Duration>,
@@ -43,6 +52,7 @@ impl Parent {
             defaulted: !settings.has_explicit_store(),
             dialect: settings.dialect_name().to_owned(),
             key_prefix: settings.custom_prefix().map(str::to_owned),
+            seen_formats: settings.seen_formats.clone(),
             token_id: settings.export_token.then(|| token_id(token)),
             max_ttl: settings.max_ttl.as_ref().map(|max| max.value),
             password_file: password_file.and_then(|file| reusable_path(&file.value)),
@@ -116,6 +126,27 @@ impl Parent {
         layer
     }
 
+    /// Returns a layer with the parent's dialect and key prefix, unless they are the defaults.
+    pub(super) fn format_layer(&self) -> Layer {
+        let mut layer = Layer::default();
+        // Without a dialect, `show` looks for plain locks too.
+        if self.dialect != Dialect::NATIVE.name() {
+            layer.set(Origin::Parent(Key::Dialect), Key::Dialect, Some(self.dialect.clone()));
+        }
+        layer.set(Origin::Parent(Key::Prefix), Key::Prefix, self.key_prefix.clone());
+        layer
+    }
+
+    /// Removes a dialect or key prefix that the parent has already taken into account.
+    pub(super) fn remove_seen_formats(&self, layer: &mut Layer) {
+        for key in FORMAT_KEYS {
+            let setting = layer.get(key).map(describe);
+            if setting.is_some_and(|setting| self.seen_formats.contains(&setting)) {
+                layer.remove(key);
+            }
+        }
+    }
+
     /// Returns a layer that addresses the parent's own lock: its store, dialect and prefix.
     pub(super) fn lock_layer(&self) -> Layer {
         let mut layer = self.store_layer(Origin::Parent(Key::Store));
@@ -123,6 +154,20 @@ impl Parent {
         layer.set(Origin::Parent(Key::Prefix), Key::Prefix, self.key_prefix.clone());
         layer
     }
+}
+
+/// Describes each dialect and key prefix in `layers`, with its source.
+pub(super) fn key_formats(layers: [&Layer; 3]) -> BTreeSet<String> {
+    let mut formats = BTreeSet::new();
+    for layer in layers {
+        let settings = FORMAT_KEYS.into_iter().filter_map(|key| layer.get(key));
+        formats.extend(settings.map(describe));
+    }
+    formats
+}
+
+fn describe(setting: &Sourced<String>) -> String {
+    format!("{} = {}", setting.origin, setting.value)
 }
 
 /// Returns a path that works from any directory, or `None` for a pipe or a descriptor.

@@ -3,8 +3,11 @@
 
 use std::time::Duration;
 
+use fencelock::store::core::invisible::has_stray_characters;
+
 use super::key::{Key, suggest};
-use crate::base::redact::{is_postgres, redact};
+use crate::base::redact::redact;
+use crate::base::scheme::{SCHEMES, has_known_scheme, scheme_of};
 use crate::base::{duration, stray};
 use crate::child::ForwardTo;
 
@@ -59,6 +62,8 @@ pub(crate) enum Restart {
 
 /// Splits `text` into space-separated store URLs and checks each one.
 pub(super) fn stores(text: &str) -> Result<Vec<String>, String> {
+    // The command's `FENCELOCK_STORE` must not get a secret file's final newline.
+    let text = text.trim_end_matches(['\r', '\n']);
     if text.is_empty() {
         return Err(format!("is empty; {STORES}"));
     }
@@ -97,11 +102,6 @@ fn split_urls(text: &str) -> Vec<String> {
 
     urls.push(current);
     urls
-}
-
-/// Returns whether `text` looks like a store URL, unlike a name such as `redis:backup`.
-pub(crate) fn is_store_url(text: &str) -> bool {
-    has_known_scheme(text) && text.split_once(':').is_some_and(|(_, rest)| rest.starts_with('/'))
 }
 
 /// Checks one URL. Errors never quote it: in an invalid URL, a password could be anywhere.
@@ -183,22 +183,6 @@ fn has_commas_between(text: &str) -> bool {
     text.split([',', ';']).skip(1).any(|part| has_known_scheme(part.trim_ascii_start()))
 }
 
-fn has_known_scheme(url: &str) -> bool {
-    SCHEMES.contains(&scheme_of(url).as_str())
-}
-
-fn scheme_of(url: &str) -> String {
-    let (scheme, rest) = url.split_once(':').unwrap_or_default();
-    let scheme = scheme.to_ascii_lowercase();
-
-    // In a host list, `valkey:6379` and `postgres:5432` are hosts.
-    let may_be_host = !rest.starts_with('/');
-    if is_postgres(url) {
-        return if may_be_host { String::new() } else { "postgres".to_owned() };
-    }
-    if may_be_host { scheme } else { scheme.replace("valkey", "redis") }
-}
-
 pub(super) fn path(text: &str) -> Result<String, String> {
     if text.is_empty() {
         Err("is empty; expected a file path".to_owned())
@@ -226,9 +210,14 @@ pub(super) fn dialect(text: &str) -> Result<Dialect, String> {
     }
 }
 
-/// Accepts any prefix; it is validated once the dialect is known.
-#[allow(clippy::unnecessary_wraps)] // All parsers share this signature.
+/// Refuses stray characters. The rest is validated once the dialect is known.
 pub(super) fn key_prefix(text: &str) -> Result<String, String> {
+    if has_stray_characters(text) {
+        return Err(format!(
+            "has a stray space, quote, comment or invisible character, so it would select other \
+             locks than the prefix without it; correct {text:?} and check the file that sets it"
+        ));
+    }
     Ok(text.to_owned())
 }
 
@@ -358,21 +347,6 @@ fn unknown(text: &str, known: &[&str]) -> String {
 /// Fits in the holder's metadata even if every byte has to be percent-encoded.
 const LABEL_BYTES_MAX: usize = 256;
 
-const SCHEMES: &[&str] = &[
-    "redis",
-    "rediss",
-    "redis+sentinel",
-    "rediss+sentinel",
-    "redis+cluster",
-    "rediss+cluster",
-    "redis+unix",
-    "redis+socket",
-    "unix",
-    "postgres",
-    "postgresql",
-    "sqlite",
-    "memory",
-];
 /// Schemes used by other tools, with their equivalents here.
 const SYNONYMS: &[(&str, &str)] =
     &[("file", "sqlite"), ("pg", "postgres"), ("pgsql", "postgres"), ("tls", "rediss")];

@@ -4,7 +4,6 @@
 //! versions would no longer exclude each other.
 
 use super::address::{same_store, sqlite_path};
-use super::parent::Parent;
 use super::{
     Dialect, Key, Layer, Origin, Settings, effective, enabled, mode, stores, stores_in, value,
 };
@@ -37,59 +36,19 @@ fn unstable_path(path: &str, origin: &Origin) -> Option<String> {
     Some(format!("{origin} {cause}; use an absolute path"))
 }
 
-/// Reports where a call that inherits its store disagrees with the parent or with its own `file`.
-pub(super) fn nested_call(
-    settings: &Settings,
-    parent: &Parent,
-    file: &Layer,
-) -> Result<Vec<String>, Failure> {
-    let mut warnings = Vec::new();
-    let Some(inherited) = settings.inherited_store() else { return Ok(warnings) };
-
-    if let Some(own) = stores_in(file)?
-        && !same_store(&own.value, inherited)
-    {
-        warnings.push(format!(
-            "{} is ignored because the enclosing fencelock exported another store; unset \
-             FENCELOCK_STORE to use it",
-            own.origin
-        ));
+/// Reports that a call inherits another store than its own `file` names.
+pub(super) fn ignored_store(settings: &Settings, file: &Layer) -> Result<Option<String>, Failure> {
+    let Some(inherited) = settings.inherited_store() else { return Ok(None) };
+    let Some(own) = stores_in(file)? else { return Ok(None) };
+    if same_store(&own.value, inherited) {
+        return Ok(None);
     }
 
-    let origin = settings.dialect.as_ref().map(|dialect| &dialect.origin);
-    let dialect = Some(settings.dialect_name());
-    warnings.extend(disagreement(Key::Dialect, origin, dialect, Some(&parent.dialect)));
-
-    let origin = settings.key_prefix.as_ref().map(|prefix| &prefix.origin);
-    let prefix = settings.custom_prefix();
-    warnings.extend(disagreement(Key::Prefix, origin, prefix, parent.key_prefix.as_deref()));
-    Ok(warnings)
-}
-
-/// Reports that our value of `key` differs from the parent's, unless a flag selected it.
-fn disagreement(
-    key: Key,
-    origin: Option<&Origin>,
-    ours: Option<&str>,
-    theirs: Option<&str>,
-) -> Option<String> {
-    if ours == theirs || matches!(origin, Some(Origin::Flag(_))) {
-        return None;
-    }
-
-    let show = |value: Option<&str>| match value {
-        Some(value) => format!("`{value}`"),
-        None => "the default".to_owned(),
-    };
-    let source = origin.map_or(String::new(), |origin| format!(" ({origin})"));
-    Some(format!(
-        "this call inherits the store of the enclosing fencelock but not its {name} ({}); it \
-         uses {}{source}, which selects different locks; pass --{name} or export {}",
-        show(theirs),
-        show(ours),
-        key.variable(),
-        name = key.name(),
-    ))
+    Ok(Some(format!(
+        "{} is ignored because the enclosing fencelock exported another store; unset \
+         FENCELOCK_STORE to use it",
+        own.origin
+    )))
 }
 
 /// Reports settings in `./fencelock.toml` that change the lock selected by the `others` layers.
@@ -103,10 +62,8 @@ pub(super) fn local_overrides(
     let inherits_store = settings.inherited_store().is_some();
     let ignores_local_store = inherits_store && !local.stores().is_empty();
 
-    // Selecting a store also selects its default key format and mode. An inherited store is checked
-    // against the parent's format in `nested_call` instead.
+    // Selecting a store also selects its default key format and mode.
     let store_origin = other_store.as_ref().map(|store| &store.origin);
-    let default_format_origin = if inherits_store { None } else { store_origin };
     let default_mode_origin = if ignores_local_store { None } else { store_origin };
 
     let mut warnings = Vec::new();
@@ -139,14 +96,14 @@ pub(super) fn local_overrides(
     let other_dialect = dialect.as_ref().map_or(Dialect::NATIVE, |dialect| dialect.value);
     if other_dialect.name() != settings.dialect_name() {
         let explicit = dialect.as_ref().map(|dialect| &dialect.origin);
-        warn("dialect", Key::Dialect, explicit.or(default_format_origin));
+        warn("dialect", Key::Dialect, explicit.or(store_origin));
     }
 
     let prefix = effective(others, Key::Prefix, value::key_prefix)?;
     let other_prefix = settings.unless_default_prefix(prefix.as_ref());
     if other_prefix != settings.custom_prefix() {
         let explicit = prefix.as_ref().map(|prefix| &prefix.origin);
-        warn("key prefix", Key::Prefix, explicit.or(default_format_origin));
+        warn("key prefix", Key::Prefix, explicit.or(store_origin));
     }
 
     if selects_other_mode(settings, others)

@@ -94,30 +94,29 @@ fn each_source_overrides_each_default() {
 }
 
 #[test]
-fn each_source_overrides_the_time_limits() {
-    for (key, default) in [("wait", "no-wait"), ("connect-timeout", "connect-timeout = 20s")] {
-        let variable = format!("FENCELOCK_{}", key.to_uppercase().replace('-', "_"));
-        let with_file = Fixture::at(SQLITE);
-        write_user_file(&with_file, &format!("{key} = '1m'"));
+fn each_source_overrides_the_connect_timeout() {
+    let with_file = Fixture::at(SQLITE);
+    write_user_file(&with_file, "connect-timeout = '1m'");
 
-        for ended in [
-            cron(&Fixture::at(SQLITE), &["-v", &format!("--{key}=1m")]),
-            cron(&Fixture::at(SQLITE).set(&variable, "1m"), &["-v"]),
-            cron(&with_file, &["-v"]),
-        ] {
-            assert!(ended.stderr.contains(&format!("setting {key} = 1m")), "{ended:?}");
-            assert!(!ended.stderr.contains(default), "{ended:?}");
-        }
+    for ended in [
+        cron(&Fixture::at(SQLITE), &["-v", "--connect-timeout=1m"]),
+        cron(&Fixture::at(SQLITE).set("FENCELOCK_CONNECT_TIMEOUT", "1m"), &["-v"]),
+        cron(&with_file, &["-v"]),
+    ] {
+        assert!(ended.stderr.contains("setting connect-timeout = 1m"), "{ended:?}");
+        assert!(!ended.stderr.contains("connect-timeout = 20s"), "{ended:?}");
     }
 }
 
 #[test]
 #[ignore = "slow"]
 fn call_that_waits_runs_after_the_holder_needs_extended() {
-    for (variable, value) in [("FENCELOCK_WAIT", "1m"), ("FENCELOCK_NO_WAIT", "false")] {
-        let fixture = Fixture::at(SQLITE).set(variable, value);
+    for flag in ["--wait=1m", "--config=waiting.toml"] {
+        let fixture = Fixture::at(SQLITE);
+        fixture.write("waiting.toml", "no-wait = false");
         fixture.acquire(&["job", "--ttl=2s"]);
-        assert_prints(&cron(&fixture, &[]), "ran\n");
+
+        assert_prints(&cron(&fixture, &[flag]), "ran\n");
     }
 }
 

@@ -47,7 +47,6 @@ fn successful_command_ends_the_election() {
     let script = "echo \"$FENCELOCK_NAME\"; test -n \"$FENCELOCK_FENCING_TOKEN\"";
     let ended = finish(&mut start(&fixture, &[], script));
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "job\n"));
-    assert!(ended.stderr.lines().next().unwrap().contains("default local file"), "{ended:?}");
     assert_free(&fixture);
 }
 

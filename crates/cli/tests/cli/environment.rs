@@ -59,7 +59,7 @@ fn outer_lock_variables_are_replaced() {
 fn token_is_exported_only_on_request() {
     let fixture = Fixture::new();
     assert_eq!(value(&seen(&fixture, &[], &[]), "FENCELOCK_TOKEN"), None);
-    let script = "fencelock renew job && echo renewed";
+    let script = "fencelock renew job --ttl=1m && echo renewed";
     let ended = fixture.run(["run", "job", "--export-token", "--", "sh", "-c", script]);
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "renewed\n"), "{ended:?}");
 }

@@ -144,7 +144,7 @@ fn show_exits_1_if_free_and_0_if_held() {
 #[test]
 fn unwritable_output_exits_70() {
     let fixture = Fixture::new();
-    for command in ["acquire job", "show job", "ls", "--help", "completions bash", "man"] {
+    for command in ["acquire job --ttl=1m", "show job", "ls", "--help", "completions bash", "man"] {
         let mut shell = Command::new("sh");
         fixture.prepare(&mut shell);
         shell.args(["-c", &format!("fencelock {command} > /dev/full")]);

@@ -113,7 +113,7 @@ fn each_variable_and_option_is_in_the_help() {
 #[test]
 fn run_help_explains_which_processes_are_stopped() {
     let run = Fixture::new().run(["run", "--help"]).stdout;
-    assert!(run.contains("processes left in its process group") && run.contains("setsid"), "{run}");
+    assert!(run.contains("the processes that it left running") && run.contains("setsid"), "{run}");
     let examples = run.lines().filter(|line| line.starts_with("  fencelock"));
     let closing = run.lines().skip_while(|line| !line.starts_with("Environment"));
     assert!(examples.chain(closing).all(|line| line.len() < 81), "{run}");

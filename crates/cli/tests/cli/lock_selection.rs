@@ -60,7 +60,8 @@ fn only_the_exported_token_selects_the_outer_lock() {
     let (fixture, url) = (Fixture::new(), server.url());
     fixture.write("fencelock.toml", &format!("store='{url}'\nkey-prefix='a:'\ndistributed=true"));
     let renew = "fencelock renew outer --ttl 1m; echo $FENCELOCK_TOKEN | fencelock renew outer --ttl 1m --token -";
-    let script = format!("{renew}; FENCELOCK_TOKEN=$(fencelock acquire job) fencelock release job");
+    let script =
+        format!("{renew}; FENCELOCK_TOKEN=$(fencelock acquire job --ttl 1m) fencelock release job");
     assert_silent(&nested(&fixture, &["--no-config", "--export-token"], &script));
     let flags = ["--no-config", "--export-token", "--store", &url, "--dialect", "plain"];
     assert_silent(&nested(&fixture, &flags, renew));
@@ -84,22 +85,46 @@ fn an_inherited_url_takes_its_password_from_the_file() {
 }
 
 #[test]
-fn a_nested_call_warns_if_it_drops_the_prefix_or_dialect() {
+fn nested_call_inherits_the_prefix_and_dialect() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
-    for flags @ [flag, value] in [["--key-prefix", "app:"], ["--dialect", "redis-py"]] {
-        assert_warns(&nested(&fixture, &flags, "fencelock run outer -n -- true"), &flags);
-        assert_silent(&nested(
-            &fixture,
-            &flags,
-            &format!("fencelock run job {flag} {value} -- true"),
-        ));
+    let two_deep = "fencelock run middle -- fencelock run outer -n -- true";
+
+    for flags in [["--key-prefix", "app:"], ["--dialect", "redis-py"]] {
+        assert_eq!(nested(&fixture, &flags, "fencelock run outer -n -- true").code, 75);
+        assert_eq!(nested(&fixture, &flags, two_deep).code, 75);
+        assert_silent(&nested(&fixture, &flags, "fencelock show outer"));
     }
-    assert_silent(&nested(
-        &fixture,
-        &["--dialect", "plain"],
-        "fencelock run job --dialect native -- true",
-    ));
+}
+
+#[test]
+fn nested_call_ignores_a_prefix_that_the_outer_flag_has_overridden() {
+    let server = RedisServer::start();
+    let fixture = Fixture::on(&server).set("FENCELOCK_KEY_PREFIX", "variable:");
+    fixture.write("fencelock.toml", "key-prefix = 'local:'");
+    write_user_file(&fixture, "key-prefix = 'user:'");
+    let script = "fencelock run middle -- fencelock show outer";
+
+    for prefix in ["app:", "fencelock:"] {
+        assert_silent(&nested(&fixture, &["--key-prefix", prefix], script));
+    }
+}
+
+#[test]
+fn nested_call_with_its_own_store_or_prefix_does_not_inherit() {
+    let server = RedisServer::start();
+    let fixture = Fixture::on(&server);
+    fixture.write("own.toml", "key-prefix = 'own:'");
+
+    for script in [
+        "fencelock run outer -n --key-prefix own: -- true",
+        "FENCELOCK_KEY_PREFIX=own: fencelock run outer -n -- true",
+        "fencelock run outer -n --config own.toml -- true",
+        "fencelock run outer -n --store \"$FENCELOCK_STORE\" -- true",
+        "FENCELOCK_STORE=sqlite:own.db fencelock run outer -n -- true",
+    ] {
+        assert_silent(&nested(&fixture, &["--key-prefix", "app:"], script));
+    }
 }
 
 #[test]
@@ -136,16 +161,14 @@ fn an_unstable_path_in_the_user_file_warns_but_does_not_move() {
 }
 
 #[test]
-fn settings_under_meta_warn_and_passwords_are_masked() {
+fn passwords_in_metadata_are_masked() {
     let fixture = Fixture::new();
-    let text =
-        "[meta]\nstore='h,password=s3cret'\nurl='redis://:s3cret@h'\npassword='s3cret'\nttl='1s'";
-    fixture.write("fencelock.toml", text);
+    fixture.write("fencelock.toml", "[meta]\nurl='redis://:s3cret@h'\npassword='s3cret'\nteam='a'");
+
     let ended = fixture.run(["acquire", "job", "--ttl", "1h", "-v"]);
-    assert!(ended.stderr.contains("`ttl` is only metadata"), "{ended:?}");
+
     assert!(!ended.stderr.contains("s3cret"), "{ended:?}");
-    let expected =
-        serde_json::json!({"store": "***", "url": "***", "password": "***", "ttl": "1s"});
+    let expected = serde_json::json!({"url": "***", "password": "***", "team": "a"});
     assert_eq!(fixture.run(["show", "job", "--json"]).objects()[0]["meta"], expected);
 }
 
@@ -185,7 +208,10 @@ fn verbose_shows_the_source_of_each_effective_setting() {
 #[test]
 fn verbose_marks_the_settings_that_a_command_or_store_ignores() {
     let server = RedisServer::start();
-    let (fixture, store) = (Fixture::new(), format!("--store={}", server.url()));
+    let (fixture, store) = (
+        Fixture::bare().set("FENCELOCK_STORE", "sqlite:locks.db"),
+        format!("--store={}", server.url()),
+    );
     let settings = "ttl='1m'\nwait='1m'\nmax-hold='1h'\nlimit=2\nrestart='never'\nmax-ttl='1m'\n\
                     forward-to='command'\nlabel='a'\n[meta]\nteam='b'";
     fixture.write("fencelock.toml", settings);
@@ -209,11 +235,11 @@ fn verbose_marks_the_settings_that_a_command_or_store_ignores() {
 }
 
 #[test]
-fn elect_warns_about_the_default_store_and_reads_its_file_keys() {
-    let fixture = Fixture::new();
-    let stderr = fixture.run(["elect", "e", "--", "true"]).stderr;
-    let warning = stderr.lines().next().unwrap();
-    assert!(["warning: ", "locks.db", "--store"].iter().all(|it| warning.contains(it)), "{stderr}");
+fn elect_needs_a_store_and_reads_its_file_keys() {
+    let fixture = Fixture::bare();
+    fixture.run(["elect", "e", "--", "true"]).assert_refused(64, &["--store", "sqlite:PATH"]);
+    nested(&fixture, &[], "fencelock elect e -- true").assert_refused(64, &["--store"]);
+
     fixture.write("fencelock.toml", "store='sqlite:e.db'\nrestart='never'\nallow-unfenced=true");
     let ended = fixture.run(["elect", "e", "--", "false"]);
     assert_eq!(ended.code, 1);
@@ -300,18 +326,19 @@ fn existing_default_store_with_a_stray_character_is_kept() {
 }
 
 #[test]
-fn stray_characters_around_a_lock_name_or_variable_name_are_reported() {
+fn stray_characters_around_a_lock_name_or_variable_name_are_refused() {
     let fixture = Fixture::new();
+
     for (name, cause) in with_strays("job") {
-        let ended = fixture.run(["acquire", &name]);
-        match cause {
-            "carriage return" => ended.assert_refused(64, &["job\\r"]),
-            _ => assert_warns(&ended, &[cause, "does not exclude `job`"]),
+        let cause = if cause == "carriage return" { "job\\r" } else { cause };
+        for call in [&["run", &name, "--", "true"][..], &["show", &name], &["watch", &name]] {
+            fixture.run(call).assert_refused(64, &[cause, "--name-hex"]);
         }
     }
+
     for variable in ["\u{feff}FENCELOCK_STORE", " FENCELOCK_STORE", "FENCELOCK_STORE "] {
         let ended = fixture.run_with(&[(variable, "memory:")], &["run", "job", "--", "true"]);
-        assert_warns(&ended, &[&format!("{variable:?} (did you mean FENCELOCK_STORE?)")]);
+        ended.assert_refused(78, &[&format!("{variable:?}"), "did you mean FENCELOCK_STORE?"]);
     }
 }
 
@@ -319,15 +346,15 @@ fn stray_characters_around_a_lock_name_or_variable_name_are_reported() {
 fn stray_characters_in_a_store_or_prefix_reach_the_user() {
     let server = RedisServer::start();
     let fixture = Fixture::new();
-    for store in ["sqlite:a.db\r", "sqlite:a.db ", "sqlite:'a.db'"] {
+    for store in ["sqlite:a.db ", "sqlite:'a.db'"] {
         try_job(&fixture, &["--store", store]).assert_refused(64, &["stray"]);
     }
     try_job(&fixture, &["--store", "'sqlite:a.db'"]).assert_refused(64, &["quotes"]);
     fixture.write("b.db ", "");
     assert_warns(&try_job(&fixture, &["--store", "sqlite:b.db "]), &["stray"]);
-    for prefix in ["app: ", "\"app:\""] {
+    for prefix in ["app: ", "\"app:\"", "app: # comment", "\u{feff}app:"] {
         let ended = try_job(&Fixture::on(&server), &["--key-prefix", prefix]);
-        assert_warns(&ended, &["key prefix", "stray"]);
+        ended.assert_refused(64, &["--key-prefix", "stray"]);
     }
 }
 

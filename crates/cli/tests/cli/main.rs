@@ -44,6 +44,7 @@ mod postgres;
 mod preloaded;
 mod quorum;
 mod redis;
+mod refusals;
 mod refused_renewals;
 mod released;
 mod revoke;
@@ -53,6 +54,7 @@ mod sharing;
 mod slips;
 mod sqlite_refusals;
 mod standby;
+mod subgroups;
 #[path = "../support/mod.rs"]
 mod support;
 mod systemd;

@@ -5,22 +5,6 @@ use fencelock_testkit::RedisServer;
 use crate::support::Fixture;
 
 #[test]
-fn url_as_lock_name_warns_without_its_password() {
-    let (fixture, url) = (Fixture::new(), "redis://:sekret@b.invalid");
-    for words in [
-        &["acquire", "job", url, "--ttl=1h"][..],
-        &["show", url],
-        &["ls", url],
-        &["run", "sqlite:/b", "--", "true"],
-    ] {
-        let ended = fixture.run(words);
-        ended.assert_one_line(&["warning", "repeat --store"]);
-        assert!(ended.code == 0 && !format!("{ended:?}").contains("sekret"), "{ended:?}");
-    }
-    assert_eq!(fixture.run(["run", "redis:backup", "https://a/b", "--", "true"]).stderr, "");
-}
-
-#[test]
 fn an_unexpanded_variable_in_a_store_path_warns() {
     let (fixture, url) = (Fixture::new(), "sqlite:$HOME/l.db");
     fixture.run(["show", "k", "--store", url]).assert_one_line(&["--store", "not expanded"]);

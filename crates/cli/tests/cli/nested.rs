@@ -12,7 +12,7 @@ fn the_password_file_is_inherited_only_with_the_store() {
     fixture.write("pw", "sekret");
     let outer = ["run", "x", "--store-password-file=pw", "--export-token", "--", "sh", "-c"];
     for (script, code) in [
-        ("cd .. && fencelock renew x && fencelock run y -- fencelock run z -- env", 0),
+        ("cd .. && fencelock renew x --ttl 1m && fencelock run y -- fencelock run z -- env", 0),
         ("fencelock show x --store $FENCELOCK_STORE", 77),
     ] {
         let ended = fixture.run([&outer[..], &[script]].concat());
@@ -60,8 +60,8 @@ fn enclosing_lock_fails_without_waiting_needs_extended() {
         for (outer, inner) in [
             (&["job"][..], "run job -- true"),
             (&["job"], "run job --wait 1h -- true"),
-            (&["job"], "acquire job --shared"),
-            (&["job"], "elect job -q -- true"),
+            (&["job"], "acquire job --shared --ttl 1m"),
+            (&["job"], "elect job -q --store $FENCELOCK_STORE -- true"),
             (&["6a6f62", "--name-hex"], "run job -- true"),
             (&["job", "--limit", "2", "--permits", "2"], "run job --limit 2 -- true"),
         ] {

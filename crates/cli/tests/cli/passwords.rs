@@ -3,7 +3,7 @@
 use fencelock_testkit::RedisServer;
 
 use crate::support::terminal::Terminal;
-use crate::support::{Fixture, PATIENT};
+use crate::support::{Fixture, PATIENT, finish, wait_for_stderr};
 
 const SECRET: &str = "s3cret-pass";
 
@@ -389,4 +389,35 @@ fn password_command_that_prompts_is_told_that_it_cannot_needs_extended() {
     terminal.type_in("fencelock ls --store-password-command 'head -1 /dev/tty'; echo code=$?\n");
     terminal.shows("code=78");
     assert!(terminal.screen().contains("cannot prompt"), "{}", terminal.screen());
+}
+
+/// Returns the arguments that `ps` shows for a process and its descendants.
+fn command_lines(pid: u32) -> String {
+    let mut shown = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+
+    let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
+    for child in children.unwrap_or_default().split_whitespace() {
+        shown += &command_lines(child.parse().unwrap());
+    }
+    shown
+}
+
+#[test]
+fn password_in_the_store_flag_is_blanked_in_every_process() {
+    let server = RedisServer::builder().password("s3cret").start();
+    let url = format!("redis://:s3cret@{}?{PATIENT}", server.addr());
+    let fixture = Fixture::new();
+
+    let holder = fixture.hold(&["job", "--store", &url]);
+    let mut waiter = fixture.start(["run", "job", &format!("--store={url}"), "--", "true"]);
+    wait_for_stderr(&mut waiter, "waiting for");
+
+    for process in [&holder, &waiter] {
+        let shown = command_lines(process.pid());
+        assert!(shown.contains("run\0job\0--store"), "{shown}");
+        assert!(!shown.contains("s3cret"), "{shown}");
+    }
+
+    fixture.release_holders();
+    assert_eq!(finish(&mut waiter).code, 0);
 }

@@ -157,10 +157,9 @@ fn each_password_source_logs_in_needs_postgres() {
 
     let passfile = fixture.write("../.pgpass", "127.0.0.1:*:postgres:app:s3?c#ret\n");
     fs::set_permissions(passfile, Permissions::from_mode(0o600)).unwrap();
-    let port = server.port().to_string();
-    let variables =
-        [("PGHOST", "127.0.0.1"), ("PGPORT", &port), ("PGUSER", "app"), ("PGDATABASE", "postgres")];
-    let run = fixture.run_with(&variables, &["run", "job", "--store", "postgres://", "--", "true"]);
+    let url = url.replace("app@", "");
+    let run =
+        fixture.run_with(&[("PGUSER", "app")], &["run", "job", "--store", &url, "--", "true"]);
     assert_eq!((run.code, &*run.stderr), (0, ""));
 }
 

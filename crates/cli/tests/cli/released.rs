@@ -56,7 +56,7 @@ impl Release {
 
     /// Prepares a command line with the release's configuration file.
     fn fixture(self, url: &str) -> Fixture {
-        let fixture = Fixture::new().set("FENCELOCK_STORE", url);
+        let fixture = Fixture::bare().set("FENCELOCK_STORE", url);
         fixture.write("fencelock.toml", &self.read("fencelock.toml"));
         fixture
     }

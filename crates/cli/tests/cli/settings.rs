@@ -178,10 +178,10 @@ fn ttl_variable_too_short_for_run_exits_78() {
 #[test]
 fn unknown_variable_warns_unless_quiet() {
     let fixture = Fixture::new();
-    let variables = [("FENCELOCK_TLL", "1s"), ("FENCELOCK_STORES", "x")];
+    let variables = [("FENCELOCK_CONFIG", "a.toml"), ("FENCELOCK_VERSION", "1")];
     let ended = fixture.run_with(&variables, &["run", "x", "--", "true"]);
     assert_eq!(ended.code, 0, "{ended:?}");
-    ended.assert_one_line(&["FENCELOCK_TLL", "FENCELOCK_TTL?", "FENCELOCK_STORES"]);
+    ended.assert_one_line(&["FENCELOCK_CONFIG, FENCELOCK_VERSION"]);
     let quiet = fixture.run_with(&variables, &["run", "x", "-q", "--", "true"]);
     assert_eq!((quiet.code, quiet.stderr.as_str()), (0, ""));
 }
@@ -269,7 +269,7 @@ fn overridden_value_is_still_validated() {
 
 #[test]
 fn file_settings_are_applied() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::bare();
     fixture.write(
         "fencelock.toml",
         "ttl = \"20s\"\nwait = \"1s\"\ngrace = \"100ms\"\non-lost = \"term\"\njson = true\n\

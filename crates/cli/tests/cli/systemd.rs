@@ -22,7 +22,7 @@ fn service(fixture: &Fixture, setup: &str, words: &[&str]) -> Process {
 
 #[test]
 fn sockets_and_watchdog_are_addressed_to_the_command() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::at("sqlite:locks.db");
     fixture.write("socket", "request\n");
     let setup = "LISTEN_PID=$$ LISTEN_PIDFDID=7 LISTEN_FDS=1 WATCHDOG_PID=$$ FENCELOCK_TOKEN=outer
         exec 3< socket";
@@ -39,19 +39,25 @@ fn sockets_and_watchdog_are_addressed_to_the_command() {
 fn each_term_gets_its_own_pid() {
     let script = "echo $((LISTEN_PID - $$)); test -e again || ! touch again";
     let words = ["elect", "job", "--", "sh", "-c", script];
-    assert_eq!(finish(&mut service(&Fixture::new(), "LISTEN_PID=$$", &words)).stdout, "0\n0\n");
+    assert_eq!(
+        finish(&mut service(&Fixture::at("sqlite:locks.db"), "LISTEN_PID=$$", &words)).stdout,
+        "0\n0\n"
+    );
 }
 
 #[test]
 fn variables_for_another_process_are_unchanged() {
     let words = ["run", "job", "--", "sh", "-c", "echo $LISTEN_PID $LISTEN_PIDFDID"];
     let setup = "LISTEN_PID=1 LISTEN_PIDFDID=7 WATCHDOG_PID=$$";
-    assert_eq!(finish(&mut service(&Fixture::new(), setup, &words)).stdout, "1 7\n");
+    assert_eq!(
+        finish(&mut service(&Fixture::at("sqlite:locks.db"), setup, &words)).stdout,
+        "1 7\n"
+    );
 }
 
 #[test]
 fn missing_interpreter_still_exits_127() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::at("sqlite:locks.db");
     fixture.write("script", "#!/no/such/interpreter\n");
     let words = ["run", "job", "--", "./script"];
     let mut run = service(&fixture, "chmod +x script; LISTEN_PID=$$", &words);
@@ -61,7 +67,7 @@ fn missing_interpreter_still_exits_127() {
 #[test]
 fn wrapper_feeds_the_watchdog_only_until_the_command_starts() {
     for prefix in ["", "@"] {
-        let fixture = Fixture::new();
+        let fixture = Fixture::at("sqlite:locks.db");
         let name = fixture.path("notify").display().to_string();
         let address = match prefix {
             "@" => SocketAddr::from_abstract_name(&name),

@@ -8,7 +8,7 @@ use crate::support::{Fixture, LIMIT};
 const LONG_PAUSE: &str = " in 2s; Ctrl-C now quits";
 
 fn elect(arguments: &str) -> (Fixture, Terminal) {
-    let fixture = Fixture::new();
+    let fixture = Fixture::at("sqlite:locks.db");
     let terminal = Terminal::start_with(|shell| fixture.prepare(shell));
     terminal.type_in(&format!("fencelock elect job {arguments}\n"));
     (fixture, terminal)

@@ -56,19 +56,6 @@ fn a_second_release_and_an_absent_lock_exit_79() {
 
 /// Without `--ttl`, a renewal uses the default TTL, which may be shorter than the caller expects.
 #[test]
-fn renew_without_ttl_reports_the_default() {
-    let fixture = Fixture::new();
-    let token = fixture.acquire(&["k", "--ttl", "10s"]);
-    let renewed = fixture.run(["renew", "k", "--token", &token]);
-    assert_eq!((renewed.code, renewed.stdout.as_str()), (0, ""), "{renewed:?}");
-    renewed.assert_one_line(&["lock `k`: 30s left", "the default of 30s"]);
-    for flags in [&["--ttl", "5m"][..], &["-q"]] {
-        let renewed = fixture.run([&["renew", "k", "--token", &token], flags].concat());
-        assert_eq!((renewed.code, renewed.stderr.as_str()), (0, ""), "{renewed:?}");
-    }
-}
-
-#[test]
 fn failed_renew_reports_the_cause() {
     let server = RedisServer::start();
     for fixture in [Fixture::new(), Fixture::on(&server)] {
@@ -111,7 +98,7 @@ fn unwritable_token_releases_the_lock() {
     for output in ["> /dev/full", ">&-", "--json > /dev/full", "--json >&-"] {
         let mut command = Command::new("sh");
         fixture.prepare(&mut command);
-        command.args(["-c", &format!("fencelock acquire k {output}")]);
+        command.args(["-c", &format!("fencelock acquire k --ttl=1m {output}")]);
         let ended = finish(&mut Process::spawn(command));
         assert_eq!(ended.code, 70, "{output}: {ended:?}");
         ended.assert_one_line(&["token", "`k`", "released"]);
@@ -120,7 +107,7 @@ fn unwritable_token_releases_the_lock() {
     let mut command = Command::new("sh");
     fixture.prepare(&mut command);
     // Discarding the output deliberately is not a write failure.
-    command.args(["-c", "fencelock acquire k > /dev/null"]);
+    command.args(["-c", "fencelock acquire k --ttl=1m > /dev/null"]);
     assert_eq!(finish(&mut Process::spawn(command)).code, 0);
     assert_eq!(fixture.run(["show", "k"]).code, 0);
 }

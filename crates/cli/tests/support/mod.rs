@@ -34,6 +34,8 @@ pub(crate) const SHORT_TTL: &str = "3s";
 pub(crate) struct Fixture {
     home: TempDir,
     variables: Vec<(String, String)>,
+    /// Whether a subcommand gets the setting that it requires from the environment.
+    supplies_required: bool,
 }
 
 /// The exit code and output of a process.
@@ -45,13 +47,19 @@ pub(crate) struct Finished {
 }
 
 impl Fixture {
-    /// Creates a fixture that uses the embedded store.
+    /// Creates a fixture that uses the embedded store. It names that file for `elect`, and gives
+    /// `acquire` and `renew` a TTL of 30 seconds.
     pub(crate) fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
         for folder in ["state", "config", "work"] {
             fs::create_dir(home.path().join(folder)).unwrap();
         }
-        Self { home, variables: Vec::new() }
+        Self { home, variables: Vec::new(), supplies_required: true }
+    }
+
+    /// Creates a fixture that supplies no setting.
+    pub(crate) fn bare() -> Self {
+        Self { supplies_required: false, ..Self::new() }
     }
 
     /// Creates a fixture that uses `server` [patiently](PATIENT). A test of an outage uses `at`.
@@ -110,8 +118,34 @@ impl Fixture {
     ) -> Command {
         let mut command = default_signals::command(program::path());
         self.prepare(&mut command);
+
+        let mut arguments = arguments.into_iter().peekable();
+        if let Some(subcommand) = arguments.peek()
+            && let Some((variable, value)) = self.required_by(subcommand.as_ref())
+            && self.variables.iter().all(|(set, _)| set != variable)
+        {
+            command.env(variable, value);
+        }
+
         command.args(arguments);
         command
+    }
+
+    /// Returns the variable without which `subcommand` is refused, and a value for it.
+    fn required_by(&self, subcommand: &OsStr) -> Option<(&'static str, String)> {
+        if !self.supplies_required {
+            return None;
+        }
+
+        match subcommand.to_str()? {
+            "acquire" | "renew" => Some(("FENCELOCK_TTL", "30s".to_owned())),
+            "elect" => {
+                let folder = self.state().join("fencelock");
+                fs::create_dir_all(&folder).unwrap();
+                Some(("FENCELOCK_STORE", format!("sqlite:{}/locks.db", folder.display())))
+            }
+            _ => None,
+        }
     }
 
     /// Applies this fixture's environment and working directory to `command`.

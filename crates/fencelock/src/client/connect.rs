@@ -70,6 +70,8 @@ pub struct ClientBuilder {
     guard: RestartGuard,
     #[cfg(any(feature = "postgres-no-provider", feature = "redis-no-provider"))]
     pub(super) access: super::access::Access,
+    #[cfg(feature = "postgres-no-provider")]
+    pub(super) variables: fencelock_postgres::Variables,
     /// Whether the request timeout was set here, which overrides the URL.
     pub(super) has_request_timeout: bool,
     pub(crate) settings: Settings,
@@ -107,6 +109,8 @@ impl ClientBuilder {
             guard: RestartGuard::Off,
             #[cfg(any(feature = "postgres-no-provider", feature = "redis-no-provider"))]
             access: Default::default(),
+            #[cfg(feature = "postgres-no-provider")]
+            variables: fencelock_postgres::Variables::All,
             has_request_timeout: false,
             settings: Settings::default(),
         }
@@ -235,7 +239,9 @@ impl ClientBuilder {
         }
 
         #[cfg(feature = "postgres-no-provider")]
-        if let Ok(builder) = fencelock_postgres::PostgresStore::builder(&self.url) {
+        if let Ok(builder) =
+            fencelock_postgres::PostgresStore::builder_with(&self.url, self.variables)
+        {
             self.settings.discovery = builder.discovery_time();
             if let Some(limit) = builder.request_timeout()
                 && !self.has_request_timeout

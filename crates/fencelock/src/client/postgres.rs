@@ -1,12 +1,19 @@
 //! Opens a PostgreSQL store, and creates its table on request.
 
-use fencelock_postgres::PostgresStore;
+use fencelock_postgres::{PostgresStore, Variables};
 use fencelock_store::Store;
 
 use super::{ClientBuilder, url::Address};
 use crate::types::{Error, ErrorKind};
 
 impl ClientBuilder {
+    /// Ignores the `PG*` environment variables that have no part in logging in.
+    #[doc(hidden)] // For the command line, whose environment is meant for its command.
+    pub fn login_variables_only(mut self) -> Self {
+        self.variables = Variables::Login;
+        self
+    }
+
     /// Creates the table of a PostgreSQL store, like `fencelock init`. Returns `false` if the table
     /// already exists.
     ///
@@ -49,7 +56,8 @@ impl ClientBuilder {
         }
         self.refuse_redis_settings("postgres")?;
 
-        let mut builder = PostgresStore::builder(url).map_err(Error::from_store)?;
+        let mut builder =
+            PostgresStore::builder_with(url, self.variables).map_err(Error::from_store)?;
         if let Some(password) = &self.password {
             builder = builder.password(password);
         }

@@ -6,6 +6,7 @@ pub(crate) mod passfile;
 mod tests;
 pub(crate) mod tls;
 mod url;
+mod variables;
 
 use std::{
     borrow::Cow,
@@ -23,6 +24,7 @@ use fencelock_store::{
 };
 use tokio_postgres::config::ChannelBinding;
 
+pub use self::variables::Variables;
 use self::{parameters::Parameters, tls::Tls};
 use crate::sys;
 
@@ -91,17 +93,18 @@ pub(crate) struct Tcp {
 
 impl Config {
     /// Parses `url`, and takes what it omits from this process's environment.
-    pub(crate) fn parse(url: &str) -> Result<Self, StoreError> {
-        Self::parse_in(url, |name| env::var_os(name), sys::home().as_deref())
+    pub(crate) fn parse(url: &str, variables: Variables) -> Result<Self, StoreError> {
+        Self::parse_in(url, variables, |name| env::var_os(name), sys::home().as_deref())
     }
 
     fn parse_in(
         url: &str,
+        variables: Variables,
         environment: impl Fn(&str) -> Option<OsString>,
         home: Option<&Path>,
     ) -> Result<Self, StoreError> {
         let mut given = url::parse(url)?;
-        given.complete(environment)?;
+        variables.complete(&mut given, environment)?;
         let text = |name: &str| given.text(name).map(str::to_owned);
 
         let user = text("user").or_else(system_user).ok_or_else(|| {

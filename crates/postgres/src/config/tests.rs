@@ -3,8 +3,16 @@
 use super::{tls::Mode, *};
 
 fn parse(url: &str, variables: &[(&str, &str)]) -> Result<Config, StoreError> {
+    parse_with(Variables::All, url, variables)
+}
+
+fn parse_with(
+    used: Variables,
+    url: &str,
+    variables: &[(&str, &str)],
+) -> Result<Config, StoreError> {
     let variable = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.into());
-    Config::parse_in(url, variable, Some(Path::new("/home/me")))
+    Config::parse_in(url, used, variable, Some(Path::new("/home/me")))
 }
 
 fn valid(url: &str, variables: &[(&str, &str)]) -> Config {
@@ -286,5 +294,57 @@ fn password_file_uses_the_first_matching_line() {
     ] {
         let found = passfile::search(text.as_bytes(), [host, "1", "db", "me"]);
         assert_eq!(found.as_deref(), expected.map(str::as_bytes), "{text:?}");
+    }
+}
+
+#[test]
+fn login_variables_apply_and_the_others_are_left_to_the_job() {
+    let variables = [
+        ("PGHOST", "other"),
+        ("PGHOSTADDR", "192.0.2.1"),
+        ("PGPORT", "9"),
+        ("PGDATABASE", "reports"),
+        ("PGOPTIONS", "-c default_transaction_read_only=on"),
+        ("PGSERVICE", "reports"),
+        ("PGTARGETSESSIONATTRS", "standby"),
+        ("PGUSER", "app"),
+        ("PGPASSWORD", "secret"),
+        ("PGSSLMODE", "require"),
+    ];
+
+    let config = parse_with(Variables::Login, "postgres://h:1/db", &variables).expect("valid");
+
+    assert_eq!(config.to_string(), "postgres://h:1/db");
+    assert_eq!(config.hosts[0].address, None);
+    assert_eq!(config.options, None);
+    assert_eq!(config.user, "app");
+    assert!(config.password.is_some());
+    assert_eq!(config.tls.mode(), Mode::Require);
+}
+
+#[test]
+fn url_that_a_variable_would_complete_is_refused_with_login_variables() {
+    for (url, variables, missing) in [
+        ("postgres:///db", &[][..], "no host"),
+        ("postgres://app@:5432/db", &[("PGHOST", "h")], "no host"),
+        ("postgres://h", &[("PGDATABASE", "db")], "no database"),
+        ("postgres://h/db", &[("PGPORT", "6432")], "no port"),
+    ] {
+        let error = parse_with(Variables::Login, url, variables).expect_err(url);
+
+        assert!(error.to_string().contains(missing), "{error}");
+    }
+}
+
+#[test]
+fn complete_url_is_accepted_with_login_variables() {
+    for (url, port) in [
+        ("postgres://h/db", "5432"),
+        ("postgres://h/db", ""),
+        ("postgres://h:5432/db", "6432"),
+        ("postgres://?host=/run/postgresql&dbname=db&port=5432", "6432"),
+        ("postgres:///db?hostaddr=192.0.2.1", "5432"),
+    ] {
+        parse_with(Variables::Login, url, &[("PGPORT", port)]).expect(url);
     }
 }

@@ -5,6 +5,8 @@
 
 #[cfg(target_os = "linux")]
 mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
 mod portable;
 
 use std::fmt::Debug;
@@ -106,4 +108,14 @@ pub(crate) fn parent_of(pid: u32) -> Option<u32> {
 /// Returns the start time of a process, as the embedded store records it.
 pub(crate) fn start_time(pid: Pid) -> Option<u64> {
     platform().start_time(pid)
+}
+
+/// Lets `edit` change the arguments that `ps` shows, each of which ends in NUL. Call it before
+/// starting any thread. It does nothing if the system does not say where they are.
+pub(crate) fn edit_command_line(edit: fn(&mut [u8])) {
+    cfg_select! {
+        target_os = "linux" => { linux::edit_command_line(edit) }
+        target_os = "macos" => { macos::edit_command_line(edit) }
+        _ => { let _ = edit; }
+    }
 }

@@ -36,11 +36,17 @@ pub(super) struct Progress {
     wait: Duration,
     hold: Option<Duration>,
     fencing_token: Option<u64>,
+    left_behind: usize,
 }
 
 impl Progress {
     /// Describes a run that asked for the lock at `began`, and has just ended.
-    pub(super) fn new(began: Instant, grant: Option<Grant>, end: &Result<u8, Failure>) -> Self {
+    pub(super) fn new(
+        began: Instant,
+        grant: Option<Grant>,
+        left_behind: usize,
+        end: &Result<u8, Failure>,
+    ) -> Self {
         let outcome = match (grant, end) {
             (_, Ok(_)) => Outcome::Ran,
             (Some(_), Err(_)) => Outcome::Lost,
@@ -57,6 +63,7 @@ impl Progress {
             wait,
             hold: grant.map(|grant| grant.at.elapsed()),
             fencing_token: grant.and_then(|grant| grant.fencing_token),
+            left_behind,
         }
     }
 }
@@ -70,6 +77,7 @@ struct Line {
     wait_ms: u64,
     hold_ms: Option<u64>,
     fencing_token: Option<u64>,
+    left_behind: usize,
     host: String,
     started_at: String,
     finished_at: String,
@@ -121,6 +129,7 @@ impl<'a> Report<'a> {
             wait_ms: millis(progress.wait),
             hold_ms: progress.hold.map(millis),
             fencing_token: progress.fencing_token,
+            left_behind: progress.left_behind,
             host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
             started_at: rfc3339(self.started_at),
             finished_at: rfc3339(SystemTime::now()),

@@ -128,15 +128,11 @@ fn a_lone_failure_does_not_refer_to_other_checks() {
 }
 
 #[test]
-fn a_stray_character_in_the_key_prefix_fails_a_strict_check() {
+fn stray_character_in_the_fence_key_fails_a_strict_check() {
     let server = durable().start();
-    let fixture = |prefix: &str| at(&server.url()).set("FENCELOCK_KEY_PREFIX", prefix);
-    for prefix in ["app: ", "app: # ours"] {
-        assert!(assert_finds(&fixture(prefix), "warn", "keys", "stray").contains(prefix));
-        let ended = fixture(prefix).run(["doctor", "--strict"]);
-        assert!(ended.code == 1 && ended.stderr.contains("stray"), "{ended:?}");
-    }
-    assert_sound(&fixture("app#1:"));
-    let ended = fixture("app:\r").run(["doctor"]);
-    assert!(ended.code != 0 && ended.stderr.contains("carriage return"), "{ended:?}");
+    let url = format!("{}?fence_key=*:n%20", server.url());
+    let fixture = at(&url).set("FENCELOCK_DIALECT", "redislock-fenced");
+
+    assert!(assert_finds(&fixture, "warn", "keys", "stray").contains("*:n "));
+    assert_eq!(fixture.run(["doctor", "--strict"]).code, 1);
 }

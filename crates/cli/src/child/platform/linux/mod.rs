@@ -95,3 +95,9 @@ impl Platform for Linux {
         let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     }
 }
+
+pub(super) fn edit_command_line(edit: impl FnOnce(&mut [u8])) {
+    if let Some(command_line) = sys::CommandLine::find() {
+        command_line.edit(edit);
+    }
+}

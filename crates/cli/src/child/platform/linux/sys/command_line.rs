@@ -1,10 +1,10 @@
-//! Replaces the command line of a forked helper.
+//! Changes the command line that other processes see.
 //!
 //! A helper inherits the wrapper's arguments, which name the job. `pkill -9 -f JOB` would then kill
 //! the very processes that must stop the job's descendants.
 
 use std::ffi::CStr;
-use std::{fs, ptr};
+use std::{fs, ptr, slice};
 
 use crate::child::platform::linux::tree::fields_after_name;
 
@@ -29,6 +29,14 @@ impl CommandLine {
             return None;
         }
         Some(Self { start, length: end - start })
+    }
+
+    /// Passes the arguments, each of which ends in NUL, to `edit`. Call it before starting a thread.
+    pub(in crate::child) fn edit(self, edit: impl FnOnce(&mut [u8])) {
+        let start = ptr::with_exposed_provenance_mut::<u8>(self.start);
+
+        // SAFETY: as in `replace`.
+        edit(unsafe { slice::from_raw_parts_mut(start, self.length) });
     }
 
     /// Overwrites the arguments with as much of `name` as fits. Only for forked helpers.

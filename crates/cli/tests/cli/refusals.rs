@@ -1,0 +1,200 @@
+//! A call that would lock less than its user expects is refused, and its corrected form works.
+
+use std::fs;
+
+use fencelock_testkit::{Postgres, RedisServer};
+
+use crate::support::{Finished, Fixture, PATIENT, patient_url};
+
+const RUN: [&str; 4] = ["run", "job", "--", "true"];
+
+#[track_caller]
+fn assert_succeeds(ended: &Finished) {
+    assert_eq!(ended.code, 0, "{ended:?}");
+}
+
+#[test]
+fn mistyped_variable_is_refused() {
+    let fixture = Fixture::new();
+
+    for (variable, value, meant) in [
+        ("FENCELOCK_STOER", "a", "FENCELOCK_STORE"),
+        ("FENCELOCK_DIALCET", "plain", "FENCELOCK_DIALECT"),
+        ("FENCELOCK_KEYPREFIX", "app:", "FENCELOCK_KEY_PREFIX"),
+        ("FENCELOCK_PREFIX", "app:", "FENCELOCK_KEY_PREFIX"),
+        ("FENCELOCK_ttl", "1m", "FENCELOCK_TTL"),
+        ("FENCLOCK_STORE", "a", "FENCELOCK_STORE"),
+        ("FENCE_LOCK_STORE", "a", "FENCELOCK_STORE"),
+        ("FENCELOCK_URL", "redis://:s3cret@h", "FENCELOCK_STORE"),
+        ("FENCELOCK_DB", "sqlite:locks.db", "FENCELOCK_STORE"),
+    ] {
+        let ended = fixture.run_with(&[(variable, value)], &RUN);
+
+        ended.assert_refused(78, &[variable, &format!("did you mean {meant}?")]);
+        assert!(!ended.stderr.contains("s3cret"), "{ended:?}");
+    }
+}
+
+#[test]
+fn variables_of_an_image_or_a_kubernetes_service_are_allowed() {
+    let variables = [
+        ("FENCELOCK_VERSION", "1"),
+        ("FENCELOCK_IMAGE", "redis:7"),
+        ("FENCELOCK_PORT", "tcp://127.0.0.1:6379"),
+        ("FENCELOCK_PORT_6379_TCP_ADDR", "127.0.0.1"),
+        ("FENCELOCK_SERVICE_HOST", "127.0.0.1"),
+        ("FENCELOCK_STORE_PORT", "tcp://127.0.0.1:6379"),
+        ("FENCELOCK_TIMEOUT", "5"),
+    ];
+
+    let nested = ["run", "job", "--export-token", "-c", "fencelock run inner -- true"];
+    assert_succeeds(&Fixture::new().run_with(&variables, &nested));
+}
+
+#[test]
+fn setting_under_meta_is_refused() {
+    let fixture = Fixture::new();
+
+    for entry in ["store = 'redis://:s3cret@h'", "key_prefix = 'app:'", "store = ['a', 'b']"] {
+        fixture.write("fencelock.toml", &format!("[meta]\nteam = 'billing'\n{entry}"));
+
+        let ended = fixture.run(RUN);
+
+        ended.assert_refused(78, &["fencelock.toml:3", "move it above [meta]"]);
+        assert!(!ended.stderr.contains("s3cret"), "{ended:?}");
+    }
+}
+
+#[test]
+fn url_among_the_names_is_refused() {
+    let fixture = Fixture::new();
+
+    for url in ["redis://:s3cret@h", "VALKEY://h", "postgresql+psycopg://h/db", "sqlite:/a.db"] {
+        for call in [
+            &["run", url, "job", "--", "true"][..],
+            &["acquire", "job", url, "--ttl=1s"],
+            &["show", url],
+            &["ls", url],
+            &["doctor", url],
+        ] {
+            let ended = fixture.run(call);
+
+            ended.assert_refused(64, &["--store"]);
+            assert!(!ended.stderr.contains("s3cret"), "{ended:?}");
+        }
+    }
+}
+
+#[test]
+fn name_that_only_resembles_a_slip_is_allowed() {
+    let fixture = Fixture::new();
+
+    for name in ["redis:backup", "unix:/tmp", "https://example.org/feed", "my job", "it's"] {
+        assert_succeeds(&fixture.run(["run", name, "--", "true"]));
+    }
+    assert_succeeds(&fixture.run(["run", "--name-hex", "6120", "--", "true"]));
+}
+
+#[test]
+fn acquire_and_renew_need_a_ttl_from_any_source() {
+    let fixture = Fixture::bare();
+    fixture.run(["acquire", "job"]).assert_refused(64, &["--ttl is required"]);
+
+    let token = fixture.acquire(&["job", "--ttl=1h", "--no-wait"]);
+    let renew = ["renew", "job", "--token", &token];
+    fixture.run(renew).assert_refused(64, &["--ttl is required"]);
+
+    assert_succeeds(&fixture.run_with(&[("FENCELOCK_TTL", "1h")], &renew));
+    fixture.write("fencelock.toml", "ttl = '1h'");
+    assert_succeeds(&fixture.run(renew));
+}
+
+#[test]
+fn maximum_ttl_of_a_quorum_is_no_ttl() {
+    let fixture = Fixture::bare().set("FENCELOCK_STORE", "sqlite:a.db sqlite:b.db sqlite:c.db");
+
+    let ended = fixture.run(["acquire", "job", "--max-ttl=10s"]);
+
+    ended.assert_refused(64, &["--ttl is required"]);
+}
+
+fn run_cron(fixture: &Fixture, variables: &[(&str, &str)], flags: &[&str]) -> Finished {
+    let cron = ["run", "job", "--cron", "--min-hold=0", "--store=sqlite:locks.db"];
+    fixture.run_with(variables, &[&cron, flags, &["--", "true"]].concat())
+}
+
+#[test]
+fn cron_job_refuses_a_wait_from_the_environment() {
+    let fixture = Fixture::new();
+
+    for variable in [("FENCELOCK_WAIT", "1m"), ("FENCELOCK_NO_WAIT", "false")] {
+        run_cron(&fixture, &[variable], &[]).assert_refused(78, &[variable.0, "--no-wait"]);
+
+        assert_succeeds(&run_cron(&fixture, &[variable], &["--no-wait"]));
+        assert_succeeds(&run_cron(&fixture, &[variable], &["--wait=1m"]));
+    }
+    assert_succeeds(&run_cron(&fixture, &[("FENCELOCK_WAIT", "0")], &[]));
+}
+
+#[test]
+fn cron_job_takes_a_wait_only_from_a_file_that_it_names() {
+    let fixture = Fixture::new();
+    let file = fixture.user_file();
+    fs::create_dir_all(file.parent().unwrap()).unwrap();
+    fs::write(&file, "wait = '1m'").unwrap();
+
+    run_cron(&fixture, &[], &[]).assert_refused(78, &["fencelock.toml:1", "--no-wait"]);
+
+    assert_succeeds(&run_cron(&fixture, &[], &["--config", file.to_str().unwrap()]));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn variables_of_a_job_neither_move_nor_stop_its_lock_needs_postgres() {
+    let server = Postgres::start();
+    let fixture = Fixture::at(&format!("{}?{PATIENT}", server.url()));
+    fixture.acquire(&["held", "--ttl=1h"]);
+
+    for (variable, value) in [
+        ("PGDATABASE", "template1"),
+        ("PGHOST", "/no/such/folder"),
+        ("PGPORT", "1"),
+        ("PGOPTIONS", "-c default_transaction_read_only=on"),
+        ("PGSERVICE", "reports"),
+    ] {
+        let variables = [(variable, value)];
+        let busy = fixture.run_with(&variables, &["run", "held", "--no-wait", "--", "true"]);
+        let free = fixture.run_with(&variables, &["run", "free", "--", "printenv", variable]);
+
+        assert_eq!(busy.code, 75, "{busy:?}");
+        assert_eq!(free.stdout.trim_end(), value, "{free:?}");
+    }
+}
+
+#[test]
+fn postgres_url_without_a_host_or_database_is_refused() {
+    let fixture = Fixture::new().set("PGHOST", "/no/such/folder").set("PGDATABASE", "app");
+
+    for (url, missing) in
+        [("postgres:///app", "no host"), ("postgres://?host=/no/such/folder", "no database")]
+    {
+        fixture.run(["run", "job", "--store", url, "--", "true"]).assert_refused(64, &[missing]);
+    }
+}
+
+#[test]
+fn final_newline_of_a_url_selects_the_same_lock_and_is_not_exported() {
+    let server = RedisServer::start();
+    let file = Fixture::new();
+
+    for url in [patient_url(&server), format!("sqlite:{}", file.path("locks.db").display())] {
+        Fixture::at(&url).acquire(&["held", "--ttl=1h"]);
+        let padded = Fixture::at(&format!("{url}\r\n"));
+
+        let busy = padded.run(["run", "held", "--no-wait", "--", "true"]);
+        let free = padded.run(["run", "free", "--", "printenv", "FENCELOCK_STORE"]);
+
+        assert_eq!(busy.code, 75, "{busy:?}");
+        assert_eq!(free.stdout, format!("{url}\n"));
+    }
+}
