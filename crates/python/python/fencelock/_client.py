@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import traceback
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, overload
@@ -99,10 +98,9 @@ def connect(
             )
         )
     except BaseException as error:
-        # Error reporters print the local variables of every frame.
+        # Error reporters print the local variables of every frame, so the inner ones go too.
         del url, password
-        traceback.clear_frames(error.__traceback__)
-        raise
+        raise error.with_traceback(None)  # noqa: B904
 
 
 def _connect(settings: Settings) -> Client:
