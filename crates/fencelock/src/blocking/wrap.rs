@@ -61,14 +61,14 @@ macro_rules! methods {
     ) => {
         impl $name {
             $($(
-                #[doc = concat!("Same as [`crate::", stringify!($name), "::", stringify!($set), "`].")]
+                #[doc = concat!("Same as ", $crate::blocking::wrap::async_link!($name, $set), ".")]
                 pub fn $set(self, $($set_arg: $set_type),*) -> Self {
                     Self { inner: self.inner.$set($($set_arg),*), driver: self.driver }
                 }
             )*)?
 
             $($(
-                #[doc = concat!("Same as [`crate::", stringify!($name), "::", stringify!($get), "`].")]
+                #[doc = concat!("Same as ", $crate::blocking::wrap::async_link!($name, $get), ".")]
                 #[must_use]
                 pub fn $get(&self) -> $get_out {
                     self.inner.$get()
@@ -76,15 +76,14 @@ macro_rules! methods {
             )*)?
 
             $($(
-                #[doc = concat!("Same as [`crate::", stringify!($name), "::", stringify!($call), "`].")]
+                #[doc = concat!("Same as ", $crate::blocking::wrap::async_link!($name, $call), ".")]
                 pub fn $call(&self) {
                     self.inner.$call();
                 }
             )*)?
 
             $($(
-                #[doc = concat!("Blocking version of [`crate::", stringify!($name), "::", stringify!($wait),
-                    "`].")]
+                #[doc = concat!("Blocking version of ", $crate::blocking::wrap::async_link!($name, $wait), ".")]
                 pub fn $wait(&self, $($wait_arg: $wait_type),*) -> $wait_out {
                     let done = self.driver.wait(self.inner.$wait($($wait_arg),*));
                     done.unwrap_or_else($crate::blocking::in_child::InChild::in_child)
@@ -92,8 +91,7 @@ macro_rules! methods {
             )*)?
 
             $($(
-                #[doc = concat!("Blocking version of [`crate::", stringify!($name), "::", stringify!($watched),
-                    "`] that returns `None` on timeout.")]
+                #[doc = concat!("Blocking version of ", $crate::blocking::wrap::async_link!($name, $watched), " that returns `None` on timeout.")]
                 #[must_use]
                 pub fn $within(&self, span: std::time::Duration) -> Option<$within_out> {
                     let limited = fencelock_store::rt::timeout(span, self.inner.$watched());
@@ -102,11 +100,10 @@ macro_rules! methods {
             )*)?
 
             $($(
-                #[doc = concat!("Blocking version of [`crate::", stringify!($name), "::", stringify!($grant),
-                    "`].")]
+                #[doc = concat!("Blocking version of ", $crate::blocking::wrap::async_link!($name, $grant), ".")]
                 ///
                 /// # Errors
-                #[doc = concat!("Same as [`crate::", stringify!($name), "::", stringify!($grant), "`].")]
+                #[doc = concat!("Same as ", $crate::blocking::wrap::async_link!($name, $grant), ".")]
                 pub fn $grant(
                     &self,
                     $($grant_arg: $grant_type),*
@@ -119,8 +116,7 @@ macro_rules! methods {
             )*)?
 
             $($(
-                #[doc = concat!("Blocking version of [`crate::", stringify!($name), "::", stringify!($end),
-                    "`].")]
+                #[doc = concat!("Blocking version of ", $crate::blocking::wrap::async_link!($name, $end), ".")]
                 pub fn $end(self) -> $end_out {
                     let done = self.driver.wait(self.inner.$end());
                     done.unwrap_or_else($crate::blocking::in_child::InChild::in_child)
@@ -130,4 +126,20 @@ macro_rules! methods {
     };
 }
 
-pub(super) use {blocking, methods};
+/// Returns a documentation link to a method of the async type with this name.
+macro_rules! async_link {
+    ($name:ident, $method:ident) => {
+        concat!(
+            "[`", stringify!($name), "::", stringify!($method), "`]",
+            "(crate::blocking::wrap::async_types::", stringify!($name), "::", stringify!($method), ")"
+        )
+    };
+}
+
+/// Gives the async types one path, for [`async_link`].
+#[cfg(doc)]
+pub(crate) mod async_types {
+    pub(crate) use crate::{client::Client, guard::*, primitives::*};
+}
+
+pub(super) use {async_link, blocking, methods};

@@ -114,8 +114,8 @@ pub(crate) fn start_time(pid: Pid) -> Option<u64> {
 /// starting any thread. It does nothing if the system does not say where they are.
 pub(crate) fn edit_command_line(edit: fn(&mut [u8])) {
     cfg_select! {
-        target_os = "linux" => { linux::edit_command_line(edit) }
-        target_os = "macos" => { macos::edit_command_line(edit) }
+        target_os = "linux" => { linux::edit_command_line(edit); }
+        target_os = "macos" => { macos::edit_command_line(edit); }
         _ => { let _ = edit; }
     }
 }
