@@ -130,8 +130,16 @@ macro_rules! methods {
 macro_rules! async_link {
     ($name:ident, $method:ident) => {
         concat!(
-            "[`", stringify!($name), "::", stringify!($method), "`]",
-            "(crate::blocking::wrap::async_types::", stringify!($name), "::", stringify!($method), ")"
+            "[`",
+            stringify!($name),
+            "::",
+            stringify!($method),
+            "`]",
+            "(crate::blocking::wrap::async_types::",
+            stringify!($name),
+            "::",
+            stringify!($method),
+            ")"
         )
     };
 }

@@ -56,7 +56,7 @@ async fn evicting_server_grants_nothing_in_any_dialect() {
 
     for dialect in dialects() {
         let client =
-            tolerant_builder(&server.url()).dialect(dialect).key_prefix("app").build().unwrap();
+            tolerant_builder(server.url()).dialect(dialect).key_prefix("app").build().unwrap();
 
         // The first request precedes the reply to `INFO`, and the second follows it.
         for _ in 0..2 {

@@ -27,7 +27,7 @@ async fn start_endless_work(client: &Client) -> JoinHandle<Result<(), Error>> {
     let (begin, begun) = oneshot::channel();
     let work = async {
         begin.send(()).unwrap();
-        pending().await
+        pending::<()>().await;
     };
 
     let client = client.clone();
