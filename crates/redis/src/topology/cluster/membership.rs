@@ -1,8 +1,9 @@
 //! Recognises the cluster's own nodes, because a former node's address can go to another server.
 //!
 //! A server belongs to the cluster if its slot map shares a node ID with the client's last one, or has
-//! the same addresses. The seeds are not checked: they define the cluster, which may be rebuilt
-//! behind them.
+//! the same addresses. Loopback addresses from a remote seed do not count, because each host could
+//! have its own cluster there. The seeds are not checked: they define the cluster, which may be
+//! rebuilt behind them.
 
 use std::{
     collections::BTreeSet,
@@ -12,7 +13,7 @@ use std::{
 use fencelock_store::{StoreErrorKind, rt::IgnorePoison};
 use redis::Value;
 
-use super::map::SlotMap;
+use super::{map::SlotMap, nodes::endpoint_of};
 use crate::{
     error::{self, Failure},
     protocol::route::Address,
@@ -22,8 +23,10 @@ use crate::{
 pub(super) const STANDALONE: &str = "cluster support disabled";
 
 /// The nodes of the last slot map, including those never contacted.
-#[derive(Default)]
-pub(super) struct Membership(Mutex<Members>);
+pub(super) struct Membership {
+    members: Mutex<Members>,
+    has_remote_seed: bool,
+}
 
 #[derive(Default)]
 struct Members {
@@ -32,6 +35,11 @@ struct Members {
 }
 
 impl Membership {
+    pub(super) fn new(seeds: &[Address]) -> Self {
+        let has_remote_seed = !seeds.iter().all(is_local);
+        Self { members: Mutex::default(), has_remote_seed }
+    }
+
     pub(super) fn learn(&self, map: &SlotMap) {
         *self.members() = Members { ids: map.ids.clone(), addresses: map.members.clone() };
     }
@@ -57,13 +65,19 @@ impl Membership {
         let members = self.members();
         let shares_an_id = !members.ids.is_disjoint(&map.ids);
 
+        let is_ambiguous = self.has_remote_seed && map.members.iter().any(is_local);
+
         // Proxies that imitate a cluster may each invent their own IDs.
-        shares_an_id || members.addresses == map.members
+        shares_an_id || (members.addresses == map.members && !is_ambiguous)
     }
 
     fn members(&self) -> MutexGuard<'_, Members> {
-        self.0.lock().ignore_poison()
+        self.members.lock().ignore_poison()
     }
+}
+
+fn is_local(address: &Address) -> bool {
+    endpoint_of(address).is_local()
 }
 
 fn check_refusal(code: &str, text: &str, at: &str) -> Result<(), Failure> {
@@ -95,19 +109,34 @@ mod tests {
     use super::*;
 
     /// Builds a reply with one slot for each port and node ID.
-    fn slots(nodes: &[(i64, &str)]) -> Value {
+    fn slots(host: &str, nodes: &[(i64, &str)]) -> Value {
         let text = |text: &str| Value::BulkString(text.into());
         let ranges = nodes.iter().map(|&(port, id)| {
-            let node = Value::Array(vec![text("host"), Value::Int(port), text(id)]);
+            let node = Value::Array(vec![text(host), Value::Int(port), text(id)]);
             Value::Array(vec![Value::Int(port), Value::Int(port), node])
         });
         Value::Array(ranges.collect())
     }
 
+    /// Returns whether a client of `seed` accepts a node, if all nodes announce `host`.
+    fn accepts_at(seed: &str, host: &str, known: &[(i64, &str)], reply: &[(i64, &str)]) -> bool {
+        let membership = Membership::new(&[seed.into()]);
+        membership.learn(&SlotMap::read(&slots(host, known), seed).expect("a map"));
+        membership.check(&slots(host, reply), &format!("{host}:1"), "the node").is_ok()
+    }
+
     fn accepts(known: &[(i64, &str)], reply: &[(i64, &str)]) -> bool {
-        let membership = Membership::default();
-        membership.learn(&SlotMap::read(&slots(known), "host:1").expect("a map"));
-        membership.check(&slots(reply), "host:1", "the node").is_ok()
+        accepts_at("host:1", "host", known, reply)
+    }
+
+    #[test]
+    fn loopback_addresses_from_a_remote_seed_identify_no_cluster() {
+        let known = [(1, "a"), (2, "b")];
+        let other = [(1, "x"), (2, "y")];
+
+        assert!(!accepts_at("host:1", "127.0.0.1", &known, &other));
+        assert!(accepts_at("host:1", "127.0.0.1", &known, &known));
+        assert!(accepts_at("localhost:1", "127.0.0.1", &known, &other));
     }
 
     #[test]

@@ -51,20 +51,17 @@ impl Nodes {
         seeds: &[(String, u16)],
         needs: &Needs,
     ) -> Result<Self, StoreError> {
-        let seeds = seeds.iter().map(|(host, port)| Address::from(format!("{host}:{port}")));
+        let seeds: Vec<Address> =
+            seeds.iter().map(|(host, port)| format!("{host}:{port}").into()).collect();
+        let membership = Arc::new(Membership::new(&seeds));
+
         let mut url = url.clone();
         if let Some(tls) = &mut url.tls {
             // Other stores built from this URL must not share the aliases.
             tls.aliases = Aliases::default();
         }
 
-        let nodes = Self {
-            url,
-            seeds: seeds.collect(),
-            needs: needs.clone(),
-            known: Mutex::default(),
-            membership: Arc::default(),
-        };
+        let nodes = Self { url, seeds, needs: needs.clone(), known: Mutex::default(), membership };
         for seed in &nodes.seeds {
             nodes.at(seed)?;
         }
@@ -110,9 +107,7 @@ impl Nodes {
 
     /// Returns the URL of one node, with the cluster's credentials and TLS aliases.
     pub(super) fn url(&self, address: &Address) -> RedisUrl {
-        let (host, port) = address.rsplit_once(':').unwrap_or((address, "6379"));
-        let endpoint = Endpoint::Tcp(host.to_owned(), port.parse().unwrap_or_default());
-        RedisUrl { endpoint, ..self.url.clone() }
+        RedisUrl { endpoint: endpoint_of(address), ..self.url.clone() }
     }
 
     /// Records a map's nodes, and the names that their certificates may have.
@@ -186,6 +181,11 @@ impl Nodes {
         // No critical section can panic and leave the state inconsistent.
         self.known.lock().ignore_poison()
     }
+}
+
+pub(super) fn endpoint_of(address: &Address) -> Endpoint {
+    let (host, port) = address.rsplit_once(':').unwrap_or((address, "6379"));
+    Endpoint::Tcp(host.to_owned(), port.parse().unwrap_or_default())
 }
 
 impl fmt::Debug for Nodes {
