@@ -48,6 +48,13 @@ def test_rejected_call_keeps_no_password(url: object, options: dict[str, object]
     assert SECRET not in repr(list(kept_values(raised.value)))
 
 
+def test_url_that_is_passed_to_the_class_is_not_kept() -> None:
+    with pytest.raises(TypeError, match=r"fencelock\.connect") as raised:
+        fencelock.Client(URL, URL, url=URL)
+
+    assert SECRET not in repr(list(kept_values(raised.value)))
+
+
 def test_variables_of_the_caller_and_of_its_earlier_error_are_kept() -> None:
     def fail(order: int) -> None:
         raise KeyError(order)

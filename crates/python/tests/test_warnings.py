@@ -82,27 +82,28 @@ def test_close_does_not_report_a_loss(
     ] == []
 
 
-def test_loopback_primary_of_a_sentinel_on_another_host_warns_once(
-    server: Redis, name: str, caplog: pytest.LogCaptureFixture
+def test_loopback_primary_of_a_sentinel_on_another_host_is_refused(
+    server: Redis, name: str
 ) -> None:
     monitor = f"sentinel monitor locks 127.0.0.1 {server.port} 1"
     with redis_server(monitor, sentinel=True) as sentinel:
         # The client takes 127.1 for a host name, which leads to 127.0.0.1.
-        for host in ["127.0.0.1", "127.1", "127.1"]:
-            url = f"redis+sentinel://{host}:{sentinel.port}/locks"
-            with fencelock.connect(url, request_timeout=LIMIT) as locks:
-                locks.lock(name).acquire().release()
+        url = f"redis+sentinel://127.1:{sentinel.port}/locks"
 
-    eventually(lambda: "loopback address" in caplog.text)
-    [record] = [record for record in caplog.records if "loopback address" in record.getMessage()]
-    assert record.levelno == logging.WARNING
-    assert f"//127.1:{sentinel.port}/" in record.getMessage()
+        with (
+            fencelock.connect(url, request_timeout=LIMIT) as locks,
+            pytest.raises(fencelock.Misconfigured, match="loopback address"),
+        ):
+            locks.lock(name).acquire()
 
 
 @pytest.mark.needs_extended
-def test_discovered_sentinel_with_another_address_does_not_warn(
-    server: Redis, name: str, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_discovered_sentinel_with_another_address_causes_no_refusal(name: str) -> None:
+    with redis_server() as server:
+        check_discovered_sentinel(server, name)
+
+
+def check_discovered_sentinel(server: Redis, name: str) -> None:
     settings = [
         "sentinel resolve-hostnames yes",
         "sentinel announce-hostnames yes",
@@ -122,6 +123,8 @@ def test_discovered_sentinel_with_another_address_does_not_warn(
         with fencelock.connect(url, request_timeout=LIMIT) as locks:
             locks.inspect(name)
             eventually(lambda: has_polled(peer))
-            locks.inspect(name)  # This flushes the client's warnings.
 
-    assert "loopback address" not in caplog.text
+            # Only a new connection asks for the primary's address.
+            server.client.client_kill_filter(_type="normal")
+
+            assert not locks.inspect(name)

@@ -154,6 +154,8 @@ class Client(_native.Client):
 
     def __new__(cls, settings: Settings | None = None, *_: object, **__: object) -> Self:
         if not isinstance(settings, Settings):
+            # Error reporters read a frame's variables, and these may hold a URL with its password.
+            del settings, _, __
             raise TypeError("create a client with `fencelock.connect(url)`")
         return super().__new__(cls, settings)
 
