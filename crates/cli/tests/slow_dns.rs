@@ -59,10 +59,12 @@ fn sentinels_and_their_named_primary_are_awaited() {
         sentinel.cli(&["SENTINEL", "CONFIG", "SET", setting, "yes"]);
     }
     let port = service.primary().port().to_string();
-    sentinel.cli(&["SENTINEL", "MONITOR", "named", "localhost", &port, "1"]);
+    // The client looks this name up, whereas it would refuse `localhost` from a remote Sentinel.
+    sentinel.cli(&["SENTINEL", "MONITOR", "named", "127.1", &port, "1"]);
+
     assert_granted(&[
-        format!("redis+sentinel://{}/fencelock", names(sentinel, 5)),
-        format!("redis+sentinel://127.0.0.1:{},{}/fencelock", dead.port(), names(sentinel, 1)),
+        format!("redis+sentinel://{}/named", names(sentinel, 5)),
+        format!("redis+sentinel://127.0.0.1:{},{}/named", dead.port(), names(sentinel, 1)),
         format!("redis+sentinel://{}/named", names(sentinel, 1)),
     ]);
 }

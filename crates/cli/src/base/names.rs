@@ -5,6 +5,7 @@
 
 use std::ffi::{OsStr, OsString};
 
+use fencelock::store::core::invisible::is_stray;
 use fencelock::{LockName, store::shell::quoted, sync::Names};
 
 use crate::base::failure::Failure;
@@ -23,15 +24,29 @@ pub(crate) fn parse(argument: &OsStr, encoding: NameEncoding) -> Result<LockName
     let bytes = bytes(argument, encoding)?;
 
     let text = argument.to_string_lossy();
-    if let Some(problem) = stray::describe(&text) {
+    if let Some(problem) = slip_in(&text) {
         return Err(Failure::usage(format!(
-            "lock name `{text}` {problem}, so it would not exclude `{}`; correct it, or use \
-             --name-hex for a name that is meant",
-            stray::trim(&text)
+            "lock name `{text}` {problem}, so it would select another lock; correct it, or use \
+             --name-hex for a name that is meant"
         )));
     }
 
     LockName::new(bytes).map_err(|error| Failure::usage(format!("{error} (NAME)")))
+}
+
+/// Describes what an environment file or a word processor has left in a name, if anything.
+fn slip_in(name: &str) -> Option<&'static str> {
+    if let Some(problem) = stray::describe(name) {
+        Some(problem)
+    } else if name.contains(" # ") {
+        Some("seems to end with a comment")
+    } else if name.starts_with(['“', '‘']) && name.ends_with(['”', '’']) {
+        Some("is enclosed in quotes")
+    } else if name.contains(is_stray) {
+        Some("contains an invisible character")
+    } else {
+        None
+    }
 }
 
 /// Parses a set of names. Fails if one is invalid or there are too many.

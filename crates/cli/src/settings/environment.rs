@@ -7,7 +7,7 @@ use std::env;
 use std::ffi::OsStr;
 
 use super::address::sqlite_path;
-use super::key::{Key, PREFIX, misspelt};
+use super::key::{Key, PREFIX};
 use super::layer::{Layer, Origin};
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;
@@ -81,25 +81,30 @@ fn refuse_slip(variable: &str, value: &OsStr) -> Result<(), Failure> {
 
 /// Returns the setting that an unknown variable was probably meant as.
 fn meant(variable: &str, value: &str) -> Option<Key> {
-    let variable = stray::trim(variable);
-    let Some(name) = variable.strip_prefix(PREFIX) else {
-        // The slip is in the prefix.
-        let variable = variable.to_uppercase();
-        let is_near = |key: &Key| strsim::osa_distance(&variable, &key.variable()) <= 1;
-        return Key::ALL.into_iter().find(is_near);
-    };
-
-    // Other parts of a name are common words, such as `PORT` in `EXPORT_TOKEN`.
-    if name == "PREFIX" {
-        return Some(Key::Prefix);
-    }
-    if let Some(name) = misspelt(name, Key::ALL.map(Key::name)) {
-        return Key::of_name(name);
+    if let Some(key) = misspelt_setting(stray::trim(variable)) {
+        return Some(key);
     }
 
     // `redis:7` is an image, but a SQLite URL needs no slash.
     let value = stray::trim(value);
     if is_store_url(value) || sqlite_path(value).is_some() { Some(Key::Store) } else { None }
+}
+
+/// Returns the setting whose variable differs from this one only in case and a typo.
+fn misspelt_setting(variable: &str) -> Option<Key> {
+    let variable = variable.to_uppercase();
+
+    // Other parts of a name are common words, such as `PORT` in `EXPORT_TOKEN`.
+    if variable.strip_prefix(PREFIX) == Some("PREFIX") {
+        return Some(Key::Prefix);
+    }
+
+    let edits = |key: &Key| strsim::osa_distance(&variable, &key.variable());
+    let nearest = Key::ALL.into_iter().min_by_key(edits)?;
+
+    // Two edits turn a short name into another word, such as `STORE` into `STAGE`.
+    let most_edits = if nearest.name().len() > 6 { 2 } else { 1 };
+    (edits(&nearest) <= most_edits).then_some(nearest)
 }
 
 fn warning(mut unknown: Vec<String>) -> Option<String> {

@@ -153,15 +153,11 @@ pub(crate) fn suggest<'a>(
     }
 }
 
-/// Works like [`suggest`], but matches no part of a longer candidate.
-pub(super) fn misspelt<'a>(
-    written: &str,
-    candidates: impl IntoIterator<Item = &'a str>,
-) -> Option<&'a str> {
-    let written = written.to_lowercase().replace('_', "-");
+/// Returns the nearest candidate of which `written` is probably a typo.
+fn misspelt<'a>(written: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     candidates
         .into_iter()
-        .map(|candidate| (candidate, strsim::damerau_levenshtein(&written, candidate)))
+        .map(|candidate| (candidate, strsim::damerau_levenshtein(written, candidate)))
         .filter(|&(candidate, edits)| is_likely_typo(candidate, edits))
         .min_by_key(|&(_, edits)| edits)
         .map(|(candidate, _)| candidate)

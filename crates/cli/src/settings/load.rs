@@ -28,11 +28,10 @@ impl Settings {
             _ => false,
         };
 
-        let mut seen_formats = parent::key_formats([&environment, &files.local, &files.global]);
+        let format_variables = parent::key_formats(&environment);
         let mut inherited = Layer::default();
         let mut fallback = Layer::default();
         if let Some(parent) = &parent {
-            seen_formats.extend(parent.seen_formats.iter().cloned());
             environment.remove(Key::Store);
             if is_parents_lock {
                 inherited = parent.lock_layer();
@@ -47,8 +46,10 @@ impl Settings {
             } else if flags.stores().is_empty() {
                 inherited = parent.store_layer(Origin::Parent(Key::Store));
                 fallback = parent.format_layer();
-                for layer in [&mut environment, &mut files.local, &mut files.global] {
-                    parent.remove_seen_formats(layer);
+                parent.remove_unchanged_formats(&mut environment);
+                parent::remove_formats(&mut files.local);
+                if !matches!(flags.config, Config::File(_)) {
+                    parent::remove_formats(&mut files.global);
                 }
             }
         }
@@ -67,7 +68,7 @@ impl Settings {
         }
 
         let mut settings = Self::merge(&layers)?;
-        settings.seen_formats = seen_formats;
+        settings.format_variables = format_variables;
         settings.restore_passwords(&layers)?;
         if let Some(parent) = &parent {
             parent.complete(&mut settings);

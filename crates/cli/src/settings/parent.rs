@@ -3,8 +3,9 @@
 //! `FENCELOCK_STORE` alone does not show whether a user chose the store, or which key format the
 //! parent uses. The parent therefore also exports a [`Parent`] record.
 //!
-//! A call that inherits the store inherits the dialect and key prefix too, unless it has its own.
-//! A variable or file that the parent also read is not its own: a flag may have overridden it.
+//! A call that inherits the store inherits the dialect and key prefix too, unless it has its own:
+//! from a flag, a file that `--config` names, or a variable that the script has changed. The parent
+//! has already read any other variable, and a flag may have overridden it.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -31,9 +32,9 @@ pub(crate) struct Parent {
     pub(super) defaulted: bool,
     dialect: String,
     key_prefix: Option<String>,
-    /// The results of [`key_formats`] in the enclosing calls.
+    /// The [`key_formats`] of the parent's environment.
     #[serde(default)]
-    pub(super) seen_formats: BTreeSet<String>,
+    format_variables: BTreeSet<String>,
     /// Identifies the exported token, since a script may reassign `FENCELOCK_TOKEN`.
     token_id: Option<String>,
     max_ttl: Option<Duration>,
@@ -52,7 +53,7 @@ impl Parent {
             defaulted: !settings.has_explicit_store(),
             dialect: settings.dialect_name().to_owned(),
             key_prefix: settings.custom_prefix().map(str::to_owned),
-            seen_formats: settings.seen_formats.clone(),
+            format_variables: settings.format_variables.clone(),
             token_id: settings.export_token.then(|| token_id(token)),
             max_ttl: settings.max_ttl.as_ref().map(|max| max.value),
             password_file: password_file.and_then(|file| reusable_path(&file.value)),
@@ -137,12 +138,12 @@ impl Parent {
         layer
     }
 
-    /// Removes a dialect or key prefix that the parent has already taken into account.
-    pub(super) fn remove_seen_formats(&self, layer: &mut Layer) {
+    /// Removes a dialect or key prefix that the parent had in its environment too.
+    pub(super) fn remove_unchanged_formats(&self, environment: &mut Layer) {
         for key in FORMAT_KEYS {
-            let setting = layer.get(key).map(describe);
-            if setting.is_some_and(|setting| self.seen_formats.contains(&setting)) {
-                layer.remove(key);
+            let setting = environment.get(key).map(describe);
+            if setting.is_some_and(|setting| self.format_variables.contains(&setting)) {
+                environment.remove(key);
             }
         }
     }
@@ -156,14 +157,17 @@ impl Parent {
     }
 }
 
-/// Describes each dialect and key prefix in `layers`, with its source.
-pub(super) fn key_formats(layers: [&Layer; 3]) -> BTreeSet<String> {
-    let mut formats = BTreeSet::new();
-    for layer in layers {
-        let settings = FORMAT_KEYS.into_iter().filter_map(|key| layer.get(key));
-        formats.extend(settings.map(describe));
+/// Describes the dialect and key prefix in `layer`, with their sources.
+pub(super) fn key_formats(layer: &Layer) -> BTreeSet<String> {
+    let settings = FORMAT_KEYS.into_iter().filter_map(|key| layer.get(key));
+    settings.map(describe).collect()
+}
+
+/// Removes the dialect and key prefix from `layer`.
+pub(super) fn remove_formats(layer: &mut Layer) {
+    for key in FORMAT_KEYS {
+        layer.remove(key);
     }
-    formats
 }
 
 fn describe(setting: &Sourced<String>) -> String {

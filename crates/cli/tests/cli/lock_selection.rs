@@ -111,6 +111,19 @@ fn nested_call_ignores_a_prefix_that_the_outer_flag_has_overridden() {
 }
 
 #[test]
+fn nested_call_ignores_the_prefix_of_a_file_that_the_outer_call_has_not_read() {
+    let server = RedisServer::start();
+    let fixture = Fixture::on(&server);
+    fixture.write("job.toml", "key-prefix = 'app:'");
+    fixture.write("fencelock.toml", "key-prefix = 'local:'");
+    write_user_file(&fixture, "key-prefix = 'user:'");
+
+    let ended = nested(&fixture, &["--config", "job.toml"], "fencelock run outer -n -- true");
+
+    assert_eq!(ended.code, 75, "{ended:?}");
+}
+
+#[test]
 fn nested_call_with_its_own_store_or_prefix_does_not_inherit() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);

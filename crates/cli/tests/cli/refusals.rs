@@ -26,6 +26,7 @@ fn mistyped_variable_is_refused() {
         ("FENCLOCK_STORE", "a", "FENCELOCK_STORE"),
         ("FENCE_LOCK_STORE", "a", "FENCELOCK_STORE"),
         ("FENCELOCK_URL", "redis://:s3cret@h", "FENCELOCK_STORE"),
+        ("fencelock_url", "redis://h", "FENCELOCK_STORE"),
         ("FENCELOCK_DB", "sqlite:locks.db", "FENCELOCK_STORE"),
     ] {
         let ended = fixture.run_with(&[(variable, value)], &RUN);
@@ -45,6 +46,8 @@ fn variables_of_an_image_or_a_kubernetes_service_are_allowed() {
         ("FENCELOCK_SERVICE_HOST", "127.0.0.1"),
         ("FENCELOCK_STORE_PORT", "tcp://127.0.0.1:6379"),
         ("FENCELOCK_TIMEOUT", "5"),
+        ("FENCELOCK_STAGE", "prod"),
+        ("FENCELOCK_LEVEL", "info"),
     ];
 
     let nested = ["run", "job", "--export-token", "-c", "fencelock run inner -- true"];
@@ -86,10 +89,21 @@ fn url_among_the_names_is_refused() {
 }
 
 #[test]
+fn name_with_a_comment_or_pasted_characters_is_refused() {
+    let fixture = Fixture::new();
+
+    for name in ["backup # nightly", "“backup”", "backup\u{200b}"] {
+        fixture.run(["run", name, "--", "true"]).assert_refused(64, &["--name-hex"]);
+    }
+}
+
+#[test]
 fn name_that_only_resembles_a_slip_is_allowed() {
     let fixture = Fixture::new();
 
-    for name in ["redis:backup", "unix:/tmp", "https://example.org/feed", "my job", "it's"] {
+    for name in
+        ["redis:backup", "unix:/tmp", "https://example.org/feed", "my job", "it's", "bug #12"]
+    {
         assert_succeeds(&fixture.run(["run", name, "--", "true"]));
     }
     assert_succeeds(&fixture.run(["run", "--name-hex", "6120", "--", "true"]));

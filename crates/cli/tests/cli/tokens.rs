@@ -54,7 +54,6 @@ fn a_second_release_and_an_absent_lock_exit_79() {
     fixture.run(["renew", "never", "--token", WRONG, "--json"]).assert_refused(79, &["never"]);
 }
 
-/// Without `--ttl`, a renewal uses the default TTL, which may be shorter than the caller expects.
 #[test]
 fn failed_renew_reports_the_cause() {
     let server = RedisServer::start();

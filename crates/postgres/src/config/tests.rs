@@ -145,7 +145,7 @@ fn invalid_parameters_are_refused_by_name() {
         ("pgbouncer=true?schema=locks", "second ?"),
         ("supa=base-pooler.x?sslmode=verify-full", "second ?"),
         ("schema=a%00", "escape"),
-        ("schema=locks\r", "control character"),
+        ("schema=locks\r&sslmode=require", "control character"),
         (&long_schema, "63 bytes"),
     ] {
         let error = parse(&format!("postgres://h/db?{query}"), &[]).expect_err(query);

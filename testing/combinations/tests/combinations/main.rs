@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `FENCELOCK_SEEDS` | Selects one seed, or a range such as `0..300`. |
 //! | `FENCELOCK_DIALECT` | Limits the test of the dialects to one. |
-//! | `FENCELOCK_TRACE` | Prints what each holder does, and each request to a simulated store. |
+//! | `TEST_FENCELOCK_TRACE` | Prints what each holder does, and each request to a simulated store. |
 //!
 //! A seed replays exactly on a simulated store. On a real one, it repeats the recipes but not the
 //! timing. A new choice changes the meaning of every seed, so give each fault a test of its own.

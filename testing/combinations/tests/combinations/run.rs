@@ -33,7 +33,7 @@ use crate::{
 };
 
 pub(crate) static IS_TRACED: LazyLock<bool> =
-    LazyLock::new(|| std::env::var("FENCELOCK_TRACE").is_ok());
+    LazyLock::new(|| std::env::var("TEST_FENCELOCK_TRACE").is_ok());
 
 /// The margin of a check of time: a few simulated round trips, and a store's rounding.
 pub(crate) const ROUND_TRIPS: Duration = ms(20);

@@ -65,7 +65,7 @@ pub(crate) fn check(
     let test = thread::current().name().unwrap_or_default().to_owned();
     assert!(
         failed.is_empty(),
-        "{} seeds failed: {failed:?}\nreplay one with: FENCELOCK_TRACE=1 FENCELOCK_SEEDS={} \
+        "{} seeds failed: {failed:?}\nreplay one with: TEST_FENCELOCK_TRACE=1 FENCELOCK_SEEDS={} \
          cargo test -p fencelock-combinations -- --include-ignored --exact {test}",
         failed.len(),
         failed[0],

@@ -9,7 +9,7 @@
 //! | `FENCELOCK_SEEDS` | Selects one seed, or a range such as `0..300`. |
 //! | `FENCELOCK_ALLOWED` | Lets this many seeds fail a [counted check](checks), instead of none. |
 //! | `FENCELOCK_MATCHING` | Keeps the scenarios that have all of these words, such as `Quorum Burst`. |
-//! | `FENCELOCK_TRACE` | Prints every reply. |
+//! | `TEST_FENCELOCK_TRACE` | Prints every reply. |
 
 mod backlog;
 mod call;

@@ -24,7 +24,7 @@ use crate::{
     server::Server,
 };
 
-static IS_TRACED: LazyLock<bool> = LazyLock::new(|| std::env::var("FENCELOCK_TRACE").is_ok());
+static IS_TRACED: LazyLock<bool> = LazyLock::new(|| std::env::var("TEST_FENCELOCK_TRACE").is_ok());
 
 pub(crate) struct Remote {
     network: Arc<Network>,

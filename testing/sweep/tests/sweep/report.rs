@@ -91,7 +91,7 @@ impl<'a> Report<'a> {
             let repeat =
                 format!("FENCELOCK_SWEEP='{name}' testing/run -p fencelock-sweep {}", self.test);
             self.failures.push(format!("{}\n  repeat it with: {repeat}", describe(name, outcome)));
-        } else if env::var_os("FENCELOCK_TRACE").is_some() {
+        } else if env::var_os("TEST_FENCELOCK_TRACE").is_some() {
             println!("{}", describe(name, outcome));
         }
     }

@@ -4,7 +4,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::{env, slice};
 
-pub(super) fn edit_command_line(edit: impl FnOnce(&mut [u8])) {
+pub(in crate::child::platform) fn edit_command_line(edit: impl FnOnce(&mut [u8])) {
     let length = env::args_os().map(|argument| argument.as_bytes().len() + 1).sum();
 
     // SAFETY: the kernel puts the arguments one after the other on the initial stack, which stays
