@@ -26,9 +26,9 @@ pub(crate) fn policy<'a>(field: impl Fn(&str) -> Option<&'a str>) -> Option<Stri
 pub(crate) fn refusal(at: &str, policy: &str) -> Failure {
     let message = format!(
         "{at} has maxmemory-policy {policy}, which can evict a held lock and admit a second \
-         holder; set it to noeviction, unless this is a cache, which would then refuse new data \
-         when full and so needs another server for its locks, the same for every client; if two \
-         holders only waste work, add {ACCEPT}=true to the URL"
+         holder; set it to noeviction; if this server is a cache, move every client's locks to \
+         another one instead, because a full cache would refuse writes; if two holders only waste \
+         work, add {ACCEPT}=true to the URL"
     );
     Failure { kind: StoreErrorKind::Config, message, ..error::unreachable(at, "") }
 }

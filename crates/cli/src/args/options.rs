@@ -135,7 +135,7 @@ pub(crate) struct NameArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
-    /// Store URL [default: a local SQLite file]
+    /// Store URL [default, except for elect: a local file]
     ///
     /// One of redis://HOST:PORT/DB, rediss://HOST:PORT/DB (TLS),
     /// redis+sentinel://HOST,HOST/SERVICE/DB, redis+cluster://HOST,HOST, redis+unix:///SOCKET,

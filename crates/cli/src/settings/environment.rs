@@ -60,6 +60,23 @@ pub(super) fn read() -> Result<(Layer, Option<String>), Failure> {
     Ok((layer, warning(unknown)))
 }
 
+/// Fails if a variable names a file that was meant to select the store. No such variable is read.
+pub(super) fn refuse_unread_file() -> Result<(), Failure> {
+    for (variable, remedy) in [
+        ("FENCELOCK_CONFIG", "pass that file with --config"),
+        ("FENCELOCK_STORE_FILE", "put the URL in FENCELOCK_STORE"),
+    ] {
+        if env::var_os(variable).is_some() {
+            let message = format!(
+                "{variable} is not a setting, so this call would use the local default store; \
+                 {remedy}, or unset the variable"
+            );
+            return Err(Failure::new(Exit::Config, message));
+        }
+    }
+    Ok(())
+}
+
 /// Returns whether a variable starts with the prefix, apart from case, stray characters and a typo.
 fn resembles_ours(variable: &str) -> bool {
     let start: String = stray::trim(variable).chars().take(PREFIX.len()).collect();

@@ -28,10 +28,11 @@ impl Settings {
             _ => false,
         };
 
-        let format_variables = parent::key_formats(&environment);
+        let mut seen_formats = parent::key_formats([&environment, &files.local, &files.global]);
         let mut inherited = Layer::default();
         let mut fallback = Layer::default();
         if let Some(parent) = &parent {
+            seen_formats.extend(parent.seen_formats.iter().cloned());
             environment.remove(Key::Store);
             if is_parents_lock {
                 inherited = parent.lock_layer();
@@ -45,12 +46,10 @@ impl Settings {
                 fallback = parent.store_layer(Origin::ParentDefault);
             } else if flags.stores().is_empty() {
                 inherited = parent.store_layer(Origin::Parent(Key::Store));
-                fallback = parent.format_layer();
-                parent.remove_unchanged_formats(&mut environment);
-                parent::remove_formats(&mut files.local);
-                if !matches!(flags.config, Config::File(_)) {
-                    parent::remove_formats(&mut files.global);
+                for layer in [&mut environment, &mut files.local, &mut files.global] {
+                    parent.remove_other_formats(layer)?;
                 }
+                fallback = parent.format_layer([&flags, &environment, &files.local, &files.global]);
             }
         }
 
@@ -68,7 +67,7 @@ impl Settings {
         }
 
         let mut settings = Self::merge(&layers)?;
-        settings.format_variables = format_variables;
+        settings.seen_formats = seen_formats;
         settings.restore_passwords(&layers)?;
         if let Some(parent) = &parent {
             parent.complete(&mut settings);
@@ -89,6 +88,12 @@ impl Settings {
 
         if needs_store && !settings.has_explicit_store() {
             return Err(Failure::usage(MISSING_STORE));
+        }
+        if is_cron || needs_store {
+            settings.refuse_memory_store()?;
+        }
+        if !settings.has_explicit_store() && matches!(settings.config, Config::Search) {
+            environment::refuse_unread_file()?;
         }
         if needs_ttl && settings.ttl.is_none() {
             return Err(Failure::usage(MISSING_TTL));
@@ -134,6 +139,18 @@ impl Settings {
         }
 
         Ok(format!("{problem}; continuing without it (--no-config skips the check)"))
+    }
+
+    /// Fails if the store is private to this process, and so excludes no other host's job.
+    fn refuse_memory_store(&self) -> Result<(), Failure> {
+        let Some(stores) = &self.stores else { return Ok(()) };
+        if !stores.value.iter().any(|url| url.eq_ignore_ascii_case("memory:")) {
+            return Ok(());
+        }
+
+        let problem = "is memory:, which excludes no other process; name a server, or sqlite:PATH \
+                       on one machine";
+        Err(stores.origin.fail(problem))
     }
 
     /// Returns whether a password file or command is set.

@@ -48,8 +48,8 @@ pub(crate) struct Settings {
     pub(crate) password_withheld: bool,
     pub(crate) dialect: Option<Sourced<Dialect>>,
     pub(crate) key_prefix: Option<Sourced<String>>,
-    /// What variables have said about the dialect and key prefix, for nested calls.
-    format_variables: BTreeSet<String>,
+    /// What variables and files have said about the dialect and key prefix, for nested calls.
+    seen_formats: BTreeSet<String>,
     /// The maximum ttl on a quorum.
     pub(crate) max_ttl: Option<Sourced<Duration>>,
     /// Set if local stores are rejected.
@@ -138,7 +138,7 @@ impl Settings {
             password_withheld: false,
             dialect: effective(layers, Key::Dialect, value::dialect)?,
             key_prefix: effective(layers, Key::Prefix, value::key_prefix)?,
-            format_variables: BTreeSet::new(),
+            seen_formats: BTreeSet::new(),
             max_ttl: effective(layers, Key::MaxTtl, value::ttl)?,
             distributed: enabled(layers, Key::Distributed)?,
             ttl: effective(layers, Key::Ttl, value::ttl)?,

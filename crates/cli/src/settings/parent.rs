@@ -3,9 +3,9 @@
 //! `FENCELOCK_STORE` alone does not show whether a user chose the store, or which key format the
 //! parent uses. The parent therefore also exports a [`Parent`] record.
 //!
-//! A call that inherits the store inherits the dialect and key prefix too, unless it has its own:
-//! from a flag, a file that `--config` names, or a variable that the script has changed. The parent
-//! has already read any other variable, and a flag may have overridden it.
+//! A call that inherits the store inherits the dialect and key prefix too, unless it has its own.
+//! A variable or file that the parent also read is not its own, because a flag may have overridden
+//! it. Nor is a file that describes another store.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -15,7 +15,9 @@ use std::{env, fs};
 use fencelock::token::Token;
 use serde::{Deserialize, Serialize};
 
-use super::{Dialect, Key, Layer, Origin, Settings, Sourced};
+use super::address::same_store;
+use super::{Dialect, Key, Layer, Origin, Settings, Sourced, stores_in};
+use crate::base::failure::Failure;
 use crate::base::redact::has_store_password;
 
 /// Outside the `FENCELOCK_` namespace, because it is not a setting.
@@ -32,9 +34,9 @@ pub(crate) struct Parent {
     pub(super) defaulted: bool,
     dialect: String,
     key_prefix: Option<String>,
-    /// The [`key_formats`] of the parent's environment.
+    /// The results of [`key_formats`] in the enclosing calls.
     #[serde(default)]
-    format_variables: BTreeSet<String>,
+    pub(super) seen_formats: BTreeSet<String>,
     /// Identifies the exported token, since a script may reassign `FENCELOCK_TOKEN`.
     token_id: Option<String>,
     max_ttl: Option<Duration>,
@@ -53,7 +55,7 @@ impl Parent {
             defaulted: !settings.has_explicit_store(),
             dialect: settings.dialect_name().to_owned(),
             key_prefix: settings.custom_prefix().map(str::to_owned),
-            format_variables: settings.format_variables.clone(),
+            seen_formats: settings.seen_formats.clone(),
             token_id: settings.export_token.then(|| token_id(token)),
             max_ttl: settings.max_ttl.as_ref().map(|max| max.value),
             password_file: password_file.and_then(|file| reusable_path(&file.value)),
@@ -128,8 +130,15 @@ impl Parent {
     }
 
     /// Returns a layer with the parent's dialect and key prefix, unless they are the defaults.
-    pub(super) fn format_layer(&self) -> Layer {
+    ///
+    /// It is empty if the call's `own` layers select another dialect, whose keys are unrelated.
+    pub(super) fn format_layer(&self, own: [&Layer; 4]) -> Layer {
         let mut layer = Layer::default();
+        let own_dialect = own.into_iter().find_map(|layer| layer.get(Key::Dialect));
+        if own_dialect.is_some_and(|dialect| dialect.value != self.dialect) {
+            return layer;
+        }
+
         // Without a dialect, `show` looks for plain locks too.
         if self.dialect != Dialect::NATIVE.name() {
             layer.set(Origin::Parent(Key::Dialect), Key::Dialect, Some(self.dialect.clone()));
@@ -138,14 +147,23 @@ impl Parent {
         layer
     }
 
-    /// Removes a dialect or key prefix that the parent had in its environment too.
-    pub(super) fn remove_unchanged_formats(&self, environment: &mut Layer) {
+    /// Removes a dialect or key prefix that the parent has already taken into account, or that
+    /// belongs to another store.
+    pub(super) fn remove_other_formats(&self, layer: &mut Layer) -> Result<(), Failure> {
+        let inherited = stores_in(&self.store_layer(Origin::Parent(Key::Store)))?;
+        let has_other_store = match (stores_in(layer)?, inherited) {
+            (Some(own), Some(inherited)) => !same_store(&own.value, &inherited.value),
+            _ => false,
+        };
+
         for key in FORMAT_KEYS {
-            let setting = environment.get(key).map(describe);
-            if setting.is_some_and(|setting| self.format_variables.contains(&setting)) {
-                environment.remove(key);
+            let setting = layer.get(key).map(describe);
+            let is_seen = setting.is_some_and(|setting| self.seen_formats.contains(&setting));
+            if is_seen || has_other_store {
+                layer.remove(key);
             }
         }
+        Ok(())
     }
 
     /// Returns a layer that addresses the parent's own lock: its store, dialect and prefix.
@@ -157,17 +175,14 @@ impl Parent {
     }
 }
 
-/// Describes the dialect and key prefix in `layer`, with their sources.
-pub(super) fn key_formats(layer: &Layer) -> BTreeSet<String> {
-    let settings = FORMAT_KEYS.into_iter().filter_map(|key| layer.get(key));
-    settings.map(describe).collect()
-}
-
-/// Removes the dialect and key prefix from `layer`.
-pub(super) fn remove_formats(layer: &mut Layer) {
-    for key in FORMAT_KEYS {
-        layer.remove(key);
+/// Describes each dialect and key prefix in `layers`, with its source.
+pub(super) fn key_formats(layers: [&Layer; 3]) -> BTreeSet<String> {
+    let mut formats = BTreeSet::new();
+    for layer in layers {
+        let settings = FORMAT_KEYS.into_iter().filter_map(|key| layer.get(key));
+        formats.extend(settings.map(describe));
     }
+    formats
 }
 
 fn describe(setting: &Sourced<String>) -> String {

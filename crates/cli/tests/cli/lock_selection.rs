@@ -111,16 +111,33 @@ fn nested_call_ignores_a_prefix_that_the_outer_flag_has_overridden() {
 }
 
 #[test]
-fn nested_call_ignores_the_prefix_of_a_file_that_the_outer_call_has_not_read() {
+fn nested_call_takes_the_prefix_of_its_own_file_only_for_the_same_store() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
     fixture.write("job.toml", "key-prefix = 'app:'");
-    fixture.write("fencelock.toml", "key-prefix = 'local:'");
-    write_user_file(&fixture, "key-prefix = 'user:'");
 
-    let ended = nested(&fixture, &["--config", "job.toml"], "fencelock run outer -n -- true");
+    for (database, code) in [(5, 75), (0, 0)] {
+        let store = server.url_with_db(database);
+        fixture.write("fencelock.toml", &format!("store = '{store}'\nkey-prefix = 'local:'"));
 
-    assert_eq!(ended.code, 75, "{ended:?}");
+        let ended = nested(&fixture, &["--config", "job.toml"], "fencelock run outer -n -- true");
+
+        assert_eq!(ended.code, code, "{ended:?}");
+    }
+}
+
+#[test]
+fn nested_call_inherits_the_prefix_only_within_the_same_dialect() {
+    let server = RedisServer::start();
+    server.cli(&["SET", "foreign", "holder", "EX", "3600"]);
+    let fixture = Fixture::on(&server);
+
+    for script in [
+        "fencelock run foreign -n --dialect redis-py -- true",
+        "fencelock run outer -n --dialect native -- true",
+    ] {
+        assert_eq!(nested(&fixture, &["--key-prefix", "app:"], script).code, 75, "{script}");
+    }
 }
 
 #[test]

@@ -55,6 +55,30 @@ fn variables_of_an_image_or_a_kubernetes_service_are_allowed() {
 }
 
 #[test]
+fn variable_that_names_a_file_is_refused_only_beside_the_default_store() {
+    let fixture = Fixture::new();
+    let with_store = ["run", "job", "--store=sqlite:locks.db", "--", "true"];
+
+    for variable in ["FENCELOCK_CONFIG", "FENCELOCK_STORE_FILE"] {
+        let variables = [(variable, "/etc/fencelock/job")];
+
+        fixture.run_with(&variables, &RUN).assert_refused(78, &[variable, "default store"]);
+        assert_succeeds(&fixture.run_with(&variables, &with_store));
+    }
+}
+
+#[test]
+fn election_and_cron_job_refuse_the_memory_store() {
+    let fixture = Fixture::new();
+
+    for call in [&["elect", "job"][..], &["run", "job", "--cron"]] {
+        let ended = fixture.run([call, &["--store=memory:", "--", "true"]].concat());
+
+        ended.assert_refused(64, &["excludes no other process"]);
+    }
+}
+
+#[test]
 fn setting_under_meta_is_refused() {
     let fixture = Fixture::new();
 

@@ -116,3 +116,16 @@ fn loopback_primary_is_refused_only_if_the_sentinel_has_another_address() {
     assert_eq!(local.code, 0, "{local:?}");
     assert_eq!(local.stderr, "");
 }
+
+#[test]
+fn doctor_fails_a_loopback_primary_of_a_remote_sentinel() {
+    let primary = RedisServer::start();
+    let sentinel = sentinel_of(&primary).start();
+    let url = format!("redis+sentinel://127.1:{}/main?db=0", sentinel.port());
+
+    let checks = fixture(&url).run(["doctor", "--json"]).objects();
+
+    let fails = |it: &&serde_json::Value| it["check"] == "sentinel" && it["status"] == "fail";
+    let fix = checks.iter().find(fails).expect("a failed check")["fix"].to_string();
+    assert!(fix.contains("sentinel monitor"), "{fix}");
+}

@@ -178,10 +178,10 @@ fn ttl_variable_too_short_for_run_exits_78() {
 #[test]
 fn unknown_variable_warns_unless_quiet() {
     let fixture = Fixture::new();
-    let variables = [("FENCELOCK_CONFIG", "a.toml"), ("FENCELOCK_VERSION", "1")];
+    let variables = [("FENCELOCK_HOME", "/opt"), ("FENCELOCK_VERSION", "1")];
     let ended = fixture.run_with(&variables, &["run", "x", "--", "true"]);
     assert_eq!(ended.code, 0, "{ended:?}");
-    ended.assert_one_line(&["FENCELOCK_CONFIG, FENCELOCK_VERSION"]);
+    ended.assert_one_line(&["FENCELOCK_HOME, FENCELOCK_VERSION"]);
     let quiet = fixture.run_with(&variables, &["run", "x", "-q", "--", "true"]);
     assert_eq!((quiet.code, quiet.stderr.as_str()), (0, ""));
 }

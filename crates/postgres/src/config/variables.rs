@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 
+use fencelock_core::invisible::has_stray_characters;
 use fencelock_store::StoreError;
 
 use super::{DEFAULT_PORT, invalid, parameters::Parameters};
@@ -44,7 +45,7 @@ impl Variables {
     }
 }
 
-/// Fails if a client that reads every variable could find other locks at this URL.
+/// Fails if a client that reads every variable, or a clean copy of the URL, could find other locks.
 fn check_address(given: &Parameters, port_variable: Option<OsString>) -> Result<(), StoreError> {
     if given.text("host").is_none() && given.text("hostaddr").is_none() {
         return Err(invalid(
@@ -64,8 +65,16 @@ fn check_address(given: &Parameters, port_variable: Option<OsString>) -> Result<
     if given.raw("port").is_none() && port_variable.is_some_and(|port| !is_default(&port)) {
         return Err(invalid(format!(
             "the PostgreSQL URL has no port, and PGPORT, which is not {DEFAULT_PORT}, does not \
-             select a lock; write the port of the locks' server, as in HOST:{DEFAULT_PORT}"
+             select a lock; write HOST:PORT or the parameter port=, with the value of PGPORT if \
+             the locks are there, and otherwise {DEFAULT_PORT}"
         )));
+    }
+
+    if given.text("schema").is_some_and(has_stray_characters) {
+        return Err(invalid(
+            "the schema in the PostgreSQL URL has a stray space, quote or comment, so it would \
+             select other locks than the schema without it; correct the URL",
+        ));
     }
     Ok(())
 }

@@ -113,6 +113,12 @@ pub(super) fn eviction(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     })
 }
 
+pub(super) fn hidden_eviction(server: &Server) -> Check {
+    let mut check = server.or_unknown("eviction", None);
+    check.detail = format!("the server is used, although it may evict locks: {}", check.detail);
+    check
+}
+
 pub(super) fn memory(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     if server.refuses("OOM") && server.info("maxmemory").is_none() {
         return Some(Check::fail("memory", "full: writes are refused", "raise maxmemory"));

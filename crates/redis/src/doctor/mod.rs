@@ -148,7 +148,7 @@ impl Setup<'_> {
 
     fn storage(&self, server: &Server) -> [Check; 4] {
         [
-            server.or_unknown("eviction", health::eviction(self, server)),
+            health::eviction(self, server).unwrap_or_else(|| health::hidden_eviction(server)),
             server.or_unknown("memory", health::memory(self, server)),
             server.or_unknown("persistence", durability::persistence(self, server)),
             server.or_unknown("clock", health::clock(server)),

@@ -93,6 +93,13 @@ fn agreement(service: &Service, leading: &Vote, votes: &[Vote]) -> Check {
         return Check::fail(NAME, detail, fix);
     }
 
+    if service.is_ambiguous(&Endpoint::Tcp(host.clone(), *port)) {
+        let detail = format!("the primary {host}:{port} is another server on each client's host");
+        let fix = "give `sentinel monitor` an address that every client can reach, or write \
+                   localhost in the URL if everything runs on this machine";
+        return Check::fail(NAME, detail, fix);
+    }
+
     let count = votes.len();
     let all = service.sentinels.len();
     Check::ok(NAME, format!("{count} of {all} Sentinels name the primary {host}:{port}"))

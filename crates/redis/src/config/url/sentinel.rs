@@ -71,6 +71,14 @@ impl fmt::Display for Service {
 }
 
 impl Service {
+    /// Returns whether `primary` is a loopback address although the URL has a remote Sentinel.
+    ///
+    /// A discovered Sentinel's address proves nothing, because a local one can announce any.
+    pub(crate) fn is_ambiguous(&self, primary: &Endpoint) -> bool {
+        let is_local = |(host, port): &(String, u16)| Endpoint::Tcp(host.clone(), *port).is_local();
+        primary.is_local() && !self.sentinels.iter().all(is_local)
+    }
+
     fn shown(&self) -> percent_encoding::PercentEncode<'_> {
         const ESCAPED: &percent_encoding::AsciiSet =
             &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');

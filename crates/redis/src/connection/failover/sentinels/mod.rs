@@ -32,7 +32,7 @@ use fencelock_store::{
     rt::{self, IgnorePoison},
 };
 
-use self::view::{Address, View};
+use self::view::View;
 use super::router::Router;
 use crate::{
     announced::Announced,
@@ -240,11 +240,8 @@ impl Shared {
     }
 
     /// Refuses a primary on this host, unless every Sentinel in the URL is on this host too.
-    ///
-    /// A discovered Sentinel's address proves nothing, because a local one can announce any.
     fn unless_loopback(&self, primary: Endpoint) -> Result<Endpoint, Failure> {
-        let is_local = |(host, port): &Address| Endpoint::Tcp(host.clone(), *port).is_local();
-        if !primary.is_local() || self.service.sentinels.iter().all(is_local) {
+        if !self.service.is_ambiguous(&primary) {
             return Ok(primary);
         }
 
