@@ -59,13 +59,14 @@ fn sentinels_and_their_named_primary_are_awaited() {
         sentinel.cli(&["SENTINEL", "CONFIG", "SET", setting, "yes"]);
     }
     let port = service.primary().port().to_string();
-    // The client looks this name up, whereas it would refuse `localhost` from a remote Sentinel.
-    sentinel.cli(&["SENTINEL", "MONITOR", "named", "127.1", &port, "1"]);
+    sentinel.cli(&["SENTINEL", "MONITOR", "named", "localhost", &port, "1"]);
+    // A remote Sentinel must not name a loopback primary, and the client takes this for a name.
+    sentinel.cli(&["SENTINEL", "MONITOR", "remote", "127.1", &port, "1"]);
 
     assert_granted(&[
-        format!("redis+sentinel://{}/named", names(sentinel, 5)),
-        format!("redis+sentinel://127.0.0.1:{},{}/named", dead.port(), names(sentinel, 1)),
-        format!("redis+sentinel://{}/named", names(sentinel, 1)),
+        format!("redis+sentinel://{}/remote", names(sentinel, 5)),
+        format!("redis+sentinel://127.0.0.1:{},{}/remote", dead.port(), names(sentinel, 1)),
+        format!("redis+sentinel://localhost:{}/named", sentinel.port()),
     ]);
 }
 
