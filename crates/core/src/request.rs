@@ -191,6 +191,9 @@ pub struct RenewRequest {
     /// How the lease was held, if the caller knows. A store that forgets tokens uses this to tell
     /// holders that could share the name with the lease from those that took it.
     pub mode: Option<Mode>,
+    /// Whether the request extends a claim before the holder's work begins. A store that waits for
+    /// its replicas to have a grant then waits for this too. Such a request needs a batch of its own.
+    pub completes_grant: bool,
 }
 
 impl RenewRequest {
@@ -209,6 +212,7 @@ impl RenewRequest {
             unattended: false,
             value: None,
             mode: None,
+            completes_grant: false,
         }
     }
 }

@@ -225,6 +225,12 @@ fn lacks(command: &str, text: &str) -> bool {
     before.contains(command) && says_no.iter().any(|word| before.contains(word))
 }
 
+/// Returns whether a request failed because the server lacks `command`, which is in lower case.
+pub(crate) fn is_missing_command(error: &StoreError, command: &str) -> bool {
+    let cause = std::error::Error::source(error);
+    cause.is_some_and(|cause| lacks(command, &cause.to_string()))
+}
+
 /// The advice for a server whose scripts cannot read its clock.
 pub(crate) const WITHOUT_TIME: &str =
     "switch all clients to a dialect that does not need TIME, such as redislock-fenced";

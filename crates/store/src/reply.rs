@@ -19,12 +19,25 @@ pub struct Reply<A> {
     /// Whether the request was sent exactly once, so that no copy can arrive later. `false` if
     /// unknown.
     pub once: bool,
+    /// The server that replied, if it has replicas that must confirm its grants.
+    #[doc(hidden)] // For the Redis store.
+    pub replicated: Option<Replicated>,
+}
+
+/// A primary and the number of its online replicas.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replicated {
+    /// The run of the primary.
+    pub primary: Incarnation,
+    /// The number of replicas, which is at least 1.
+    pub replicas: u8,
 }
 
 impl<A> Reply<A> {
     /// Creates a reply with only a result.
     pub const fn new(answer: A) -> Self {
-        Self { answer, at: None, incarnation: None, started: None, once: false }
+        Self { answer, at: None, incarnation: None, started: None, once: false, replicated: None }
     }
 
     /// Sets the store's time.
@@ -44,7 +57,7 @@ impl<A> Reply<A> {
 
     /// Transforms the result, keeping the other fields.
     pub fn map<B>(self, change: impl FnOnce(A) -> B) -> Reply<B> {
-        let Self { answer, at, incarnation, started, once } = self;
-        Reply { answer: change(answer), at, incarnation, started, once }
+        let Self { answer, at, incarnation, started, once, replicated } = self;
+        Reply { answer: change(answer), at, incarnation, started, once, replicated }
     }
 }

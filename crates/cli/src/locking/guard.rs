@@ -112,8 +112,8 @@ impl AnyGuard {
         }
     }
 
-    pub(crate) async fn renew(&self, ttl: Duration) -> Result<(), Error> {
-        each!(self, guard => guard.renew(ttl).await)
+    pub(crate) async fn extend_claim(&self, ttl: Duration) -> Result<(), Error> {
+        each!(self, guard => guard.extend_claim(ttl).await)
     }
 
     /// Leaves the lock held for its TTL, and returns the credential that now identifies it.

@@ -36,6 +36,7 @@ mod mistakes;
 mod moving;
 mod nested;
 mod one_term;
+mod online_replicas;
 mod operating;
 mod outages;
 mod passwords;

@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use fencelock_core::{
     ChosenToken, FencingToken, LeaseState, LockName, LossReason, Mode, Moment, Names, Proof,
-    Renewed, Token,
+    RenewRequest, Renewed, Token,
 };
 
 use self::detach::detach;
@@ -130,6 +130,18 @@ impl Guard {
     /// # Ok(()) }
     /// ```
     pub async fn renew(&self, ttl: Duration) -> Result<(), Error> {
+        self.renew_with(self.cell.renew_request(), ttl).await
+    }
+
+    /// Works like [`renew`](Self::renew) before the work has begun, as the last step of the grant.
+    #[doc(hidden)] // For the command line.
+    pub async fn extend_claim(&self, ttl: Duration) -> Result<(), Error> {
+        let mut request = self.cell.renew_request();
+        request.completes_grant = true;
+        self.renew_with(request, ttl).await
+    }
+
+    async fn renew_with(&self, mut request: RenewRequest, ttl: Duration) -> Result<(), Error> {
         let Self { context, cell, .. } = self;
         let named = |error: Error| error.with_lock(self.names(), &context.display);
         let ttl = checked_ttl(context, ttl).map_err(named)?;
@@ -141,7 +153,6 @@ impl Guard {
             cell.local.end_passing();
         }
 
-        let mut request = cell.renew_request();
         request.ttl = cell.cut(ttl);
         let Some(response) = context.renew_lease(cell, &request).await else {
             return self.check_live();

@@ -279,6 +279,15 @@ macro_rules! guard_methods {
                 self.guard.renew(ttl).await
             }
 
+            /// Works like [`renew`](Self::renew) before the work has begun.
+            #[doc(hidden)] // For the command line.
+            pub async fn extend_claim(
+                &self,
+                ttl: std::time::Duration,
+            ) -> Result<(), crate::types::Error> {
+                self.guard.extend_claim(ttl).await
+            }
+
             /// Releases the lease. See [`Guard::release`](crate::Guard::release).
             ///
             /// # Cancel safety

@@ -26,7 +26,7 @@ pub enum ErrorKind {
     NoQuorum,
     /// The store has no space for a new record.
     Full,
-    /// The required replicas or disk did not acknowledge a change. A grant is then released, but a
+    /// The replicas or disk did not acknowledge a change. A grant is then released, but a
     /// semaphore's new limit stays.
     ///
     /// A failover can restore such a grant until its TTL ends. If a retry finds the lock busy, it may
@@ -416,10 +416,11 @@ impl Error {
         self.kind() == ErrorKind::AlreadyHeld
     }
 
-    /// Returns `true` if the store is unreachable or temporarily unable to serve requests.
+    /// Returns `true` if the store is unreachable or temporarily unable to serve requests, which
+    /// includes [`NotAcknowledged`](ErrorKind::NotAcknowledged).
     #[must_use]
     pub fn is_unavailable(&self) -> bool {
-        self.kind() == ErrorKind::Unavailable
+        matches!(self.kind(), ErrorKind::Unavailable | ErrorKind::NotAcknowledged)
     }
 
     /// Returns `true` if too few nodes of a quorum replied.

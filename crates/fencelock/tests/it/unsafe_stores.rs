@@ -72,7 +72,7 @@ async fn evicting_server_grants_no_shared_lock_or_set() {
 
     assert_refused_for_eviction(client.rwlock("a").run_read(|_| async {}).await);
     assert_refused_for_eviction(client.semaphore("b", 2).run(|_| async {}).await);
-    assert_refused_for_eviction(client.mutex("c").try_lock().await.map(drop));
+    assert_refused_for_eviction(client.mutexes(["c", "d"]).try_lock().await.map(drop));
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ mod transport;
 
 pub(crate) use self::{
     pool::{ConnectQueue, Pool},
-    session::{ChannelGuard, CompareAndDelete, Needs, NoResponse, Response, ServerInfo},
+    session::{ChannelGuard, CompareAndDelete, Needs, NoResponse, Response, ServerInfo, replicas},
     transport::{
         probe::Probe,
         subscribers::{ChannelKind, Subscriber},

@@ -87,9 +87,12 @@ async fn permissions(setup: &Setup<'_>, server: &Server) -> Option<Check> {
         return Some(Check::fail(NAME, detail, allow_keys(server, &barred, &missing)));
     }
 
-    let extra = required_by_deployment(setup, server);
-    let missing_extra = denied(server, extra, &scratch).await?;
-    missing.extend(missing_extra);
+    let for_replicas = required_by_replicas(setup, server).await;
+    for extra in [required_by_deployment(setup, server), for_replicas] {
+        let mut missing_extra = denied(server, extra, &scratch).await?;
+        missing_extra.retain(|command| !missing.contains(command));
+        missing.extend(missing_extra);
+    }
     if !missing.is_empty() {
         let detail = format!("required commands are denied or renamed: {}", missing.join(" "));
         return Some(Check::fail(NAME, detail, restore(server, &missing, &scratch).await));
@@ -115,12 +118,31 @@ fn required_by_deployment(setup: &Setup<'_>, server: &Server) -> &'static str {
     }
 
     match setup.url.acknowledge.level {
-        Acknowledge::None | Acknowledge::Replicas(0) => "",
+        Acknowledge::None | Acknowledge::Replicas(0) | Acknowledge::OnlineReplicas => "",
         Acknowledge::Replicas(_) => "wait pexpiretime pexpireat info",
         // The acknowledgement check reports a server that predates `WAITAOF`.
         Acknowledge::Disk { .. } if server.version().is_some_and(|version| version < (7, 2)) => "",
         Acknowledge::Disk { .. } => "waitaof pexpiretime pexpireat info",
     }
+}
+
+/// Returns the commands that confirm a grant by default, if the server has a replica or is one.
+async fn required_by_replicas(setup: &Setup<'_>, server: &Server) -> &'static str {
+    let is_replica = server.info("role") == Some("slave");
+    let will_await = is_replica && setup.url.acknowledge.awaits_online_replicas();
+    let awaits = will_await || setup.awaits_online_replicas(server);
+
+    if awaits && !lacks(server, "wait", &setup.scratch_key()).await {
+        "wait pexpiretime pexpireat"
+    } else {
+        ""
+    }
+}
+
+/// Returns whether the server has no such command, whatever the user's permissions.
+pub(super) async fn lacks(server: &Server, command: &str, key: &str) -> bool {
+    let reply = may_run(server, command, key).await;
+    reply.is_err_and(|error| error.contains(NO_SUCH_COMMAND))
 }
 
 async fn pubsub(setup: &Setup<'_>, server: &Server) -> Option<Check> {
@@ -188,8 +210,7 @@ async fn may_run(server: &Server, command: &str, subject: &str) -> Result<Value,
 /// Suggests how to make commands available. No ACL rule helps if the server lacks one.
 async fn restore(server: &Server, commands: &[&str], key: &str) -> String {
     for command in commands {
-        let reply = may_run(server, command, key).await;
-        if reply.is_err_and(|error| error.contains(NO_SUCH_COMMAND)) {
+        if lacks(server, command, key).await {
             return format!("{command}: {ENABLE}");
         }
     }

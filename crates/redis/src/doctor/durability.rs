@@ -142,7 +142,7 @@ fn awaits_disk(setup: &Setup<'_>) -> bool {
     matches!(setup.url.acknowledge.level, Acknowledge::Disk { .. })
 }
 
-fn guard_form(setup: &Setup<'_>) -> Option<Form> {
+pub(super) fn guard_form(setup: &Setup<'_>) -> Option<Form> {
     setup.executor.connections.guard().map(|guard| guard.form)
 }
 
@@ -172,7 +172,7 @@ pub(super) fn writable_replica(setup: &Setup<'_>, server: &Server) -> Option<Che
 }
 
 /// Returns the lag in seconds of each replica that has finished its initial sync.
-fn lags(server: &Server) -> Option<Vec<u64>> {
+pub(super) fn lags(server: &Server) -> Option<Vec<u64>> {
     let connected = server.number("connected_slaves")?;
 
     let mut lags = Vec::new();
@@ -216,46 +216,25 @@ pub(super) fn replication(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     })
 }
 
-pub(super) fn acknowledgement(setup: &Setup<'_>, server: &Server) -> Option<Check> {
+/// Returns the failed check if the server cannot honour `fsync=yes`, or `None` if it hides that.
+pub(super) fn disk_acknowledgement(
+    setup: &Setup<'_>,
+    server: &Server,
+) -> Option<Result<(), Check>> {
     const NAME: &str = "acknowledgement";
 
-    let level = setup.url.acknowledge.level;
-    if awaits_disk(setup) {
-        let version = server.version()?;
-        if version < (7, 2) {
-            let fix = "upgrade, or remove fsync= from the URL";
-            return Some(Check::fail(NAME, "fsync=yes needs Redis 7.2 or newer", fix));
-        }
-
-        let has_aof = has_aof(server)?;
-        if !has_aof {
-            let Change { fix, cost } = change_to_persist(setup, server);
-            return Some(Check::fail(NAME, format!("fsync=yes needs AOF; {cost}"), fix));
-        }
+    if !awaits_disk(setup) {
+        return Some(Ok(()));
     }
 
-    let required = match level {
-        Acknowledge::None => 0,
-        Acknowledge::Replicas(replicas) | Acknowledge::Disk { replicas } => usize::from(replicas),
-    };
-    let online = lags(server)?.len();
-    let is_guarded = guard_form(setup) == Some(Form::Scripts);
-    let detail = format!("grants wait for {required} of {online} replicas");
+    if server.version()? < (7, 2) {
+        let fix = "upgrade, or remove fsync= from the URL";
+        return Some(Err(Check::fail(NAME, "fsync=yes needs Redis 7.2 or newer", fix)));
+    }
 
-    Some(if required > online {
-        Check::fail(NAME, detail, "start the missing replicas, or lower replicas= in the URL")
-    } else if online == 0 {
-        Check::ok(NAME, "not needed without replicas")
-    } else if required > 0 {
-        Check::ok(NAME, detail)
-    } else if is_guarded {
-        Check::ok(NAME, "the strict restart guard covers leases lost in a failover")
-    } else if setup.is_cluster() {
-        Check::ok(NAME, "not available on a cluster, so a failover can lose the latest grants")
-    } else {
-        let fix = format!(
-            "add ?replicas={online} to the URL; grants then pause while a replica is missing"
-        );
-        Check::warn(NAME, detail + ", so a failover can lose a held lock", fix)
-    })
+    if !has_aof(server)? {
+        let Change { fix, cost } = change_to_persist(setup, server);
+        return Some(Err(Check::fail(NAME, format!("fsync=yes needs AOF; {cost}"), fix)));
+    }
+    Some(Ok(()))
 }

@@ -1,6 +1,7 @@
 //! Checks whether a deployment is safe for locks, on separate connections and without writing.
 
 mod access;
+mod acknowledgement;
 mod advice;
 mod cluster;
 mod credentials;
@@ -18,7 +19,7 @@ use futures_util::future::{join, join_all};
 use self::{identity::Monitored, server::Server};
 use crate::{
     announced::Announced,
-    config::url::{Acknowledge, Endpoint, RedisUrl},
+    config::url::{Endpoint, RedisUrl},
     dialects::Dialect,
     executor::Executor,
     keys::slot::tag_of,
@@ -94,7 +95,9 @@ impl Setup<'_> {
         let replica_checks = replicas.iter().map(|replica| self.replica(replica, &replicas));
         checks.extend(join_all(replica_checks).await.concat());
 
-        let condition = self.condition(&checks, !members.replicas.is_empty());
+        let has_replicas = !members.replicas.is_empty()
+            || primaries.iter().any(|primary| self.awaits_online_replicas(primary));
+        let condition = self.condition(&checks, has_replicas);
         Diagnosis::new(checks, condition)
     }
 
@@ -114,7 +117,7 @@ impl Setup<'_> {
         checks.extend(self.storage(server));
         checks.extend([
             server.or_unknown("replication", durability::replication(self, server)),
-            server.or_unknown("acknowledgement", durability::acknowledgement(self, server)),
+            server.or_unknown("acknowledgement", acknowledgement::check(self, server).await),
         ]);
         checks.extend(durability::writable_replica(self, server));
         checks.extend(access::check(self, server).await);
@@ -195,13 +198,18 @@ impl Setup<'_> {
         matches!(self.url.endpoint, Endpoint::Sentinels(_))
     }
 
+    /// Returns whether this primary's grants wait for a replica by default.
+    fn awaits_online_replicas(&self, primary: &Server) -> bool {
+        let has_replica = primary.online_replicas().is_some_and(|online| online > 0);
+        has_replica && self.url.acknowledge.awaits_online_replicas()
+    }
+
     fn condition(&self, checks: &[Check], has_replicas: bool) -> String {
         let is_flagged =
             |name| checks.iter().any(|check| check.name == name && check.status != Status::Ok);
-        let awaits_replicas = matches!(
-            self.url.acknowledge.level,
-            Acknowledge::Replicas(1..) | Acknowledge::Disk { replicas: 1.. }
-        );
+        let awaits_online = self.url.acknowledge.awaits_online_replicas()
+            && has_replicas
+            && !is_flagged("acknowledgement");
 
         let mut risks = Vec::new();
         if is_flagged("persistence") {
@@ -212,8 +220,10 @@ impl Setup<'_> {
         if is_flagged("eviction") {
             risks.push("a key is evicted");
         }
-        if awaits_replicas {
+        if self.required_replicas() > 0 {
             risks.push("a replica that did not acknowledge is promoted");
+        } else if awaits_online {
+            risks.push("a failover promotes an outdated replica");
         } else if has_replicas || is_flagged("acknowledgement") {
             risks.push("a failover drops the latest grants");
         }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     announced::Announced,
-    config::url::{Acknowledge, Endpoint, RedisUrl, Service},
+    config::url::{Endpoint, RedisUrl, Service},
     protocol::reply,
 };
 
@@ -212,10 +212,7 @@ async fn promotion(
         return Check::warn(FAILOVER, detail, fix);
     }
 
-    let required = match setup.url.acknowledge.level {
-        Acknowledge::None => 0,
-        Acknowledge::Replicas(replicas) | Acknowledge::Disk { replicas } => usize::from(replicas),
-    };
+    let required = setup.required_replicas();
     let awaits_only_some = required > 0 && required < healthy.len();
     let priorities_differ = healthy.iter().any(|replica| priority(replica) != priority(healthy[0]));
     // Sentinel compares priorities before it compares replication offsets.

@@ -11,7 +11,7 @@ use super::advice::{Advice, Storage};
 use crate::{
     announced::Announced,
     config::url::{Endpoint, RedisUrl, secrets::shown_socket},
-    connection::{Probe, ServerInfo},
+    connection::{Probe, ServerInfo, replicas},
     error::Failure,
     protocol::reply,
 };
@@ -190,6 +190,11 @@ impl Server {
     pub(super) fn confirms_before_sync(&self) -> bool {
         let Ok(info) = &self.info else { return false };
         ServerInfo::read(info).is_some_and(|info| info.confirms_before_sync)
+    }
+
+    /// Returns the number of online replicas, or `None` if the server is not seen to be a primary.
+    pub(super) fn online_replicas(&self) -> Option<u8> {
+        replicas::count_online(self.info.as_ref().ok()?)
     }
 
     /// Returns one of [`SETTINGS`], or `None` if the server withholds it.

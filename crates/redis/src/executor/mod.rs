@@ -7,7 +7,6 @@ mod invalid_key;
 pub(crate) mod notifications;
 mod queue_hints;
 pub(crate) mod scan;
-mod sync_policy;
 
 use std::sync::{
     OnceLock,
@@ -190,6 +189,7 @@ impl Executor {
         by: Moment,
     ) -> impl Future<Output = Result<Response, StoreError>> {
         request.is_acquire = true;
+        request.may_grant = true;
         self.execute(request, by)
     }
 
@@ -260,6 +260,7 @@ impl Executor {
                     reply.at = next.at;
                     reply.incarnation = next.incarnation;
                     reply.started = next.started;
+                    reply.replicated = next.replicated;
                 }
                 // Keep the results of the earlier chunks.
                 Err(_) => reply.answer.extend(part.iter().map(|_| Renewed::Unknown)),

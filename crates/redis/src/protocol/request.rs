@@ -71,6 +71,10 @@ pub(crate) struct Request {
     pub(crate) trust: Trust,
     /// Whether the request asks for a new lease, which a server that evicts keys must not grant.
     pub(crate) is_acquire: bool,
+    /// Whether the reply must come with a recent count of the server's replicas.
+    pub(crate) may_grant: bool,
+    /// How many requests preceded the last copy of this one on its connection.
+    pub(crate) position: u64,
     /// The server's run ID, sent as the last argument. It can differ between connections.
     run_id: Option<Incarnation>,
     /// The position of the key, if there is exactly one.
@@ -91,6 +95,8 @@ impl Request {
             admission: Admission::Any,
             trust: Trust::Primary,
             is_acquire: false,
+            may_grant: false,
+            position: 0,
             run_id: None,
             first: None,
         }

@@ -1,6 +1,6 @@
 //! Adds acknowledgement to the operations that grant, extend or confirm a lease, or change a limit.
 //!
-//! Releases are not acknowledged. A release lost in a failover leaves the lock held until it
+//! The default level covers only the operations that are part of a grant. Releases are not acknowledged. A release lost in a failover leaves the lock held until it
 //! expires, which does not violate mutual exclusion.
 //!
 //! A grant that is not acknowledged is withdrawn with a release. While that release may still
@@ -18,24 +18,32 @@ use fencelock_store::{Outcome, Reply, Store, StoreError, StoreErrorKind, StoreRe
 use futures_util::future::try_join_all;
 
 use super::{RedisStore, withdrawals};
-use crate::executor::{
-    Executor,
-    acknowledge::{Acknowledgement, Key},
+use crate::{
+    connection::replicas::ReplicaSeen,
+    dialects::common::ops::DialectOps,
+    executor::{
+        Executor,
+        acknowledge::{Change, Key},
+    },
 };
 
 /// The least time between the starts of two attempts to have one grant acknowledged.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Wraps a store that does not wait for acknowledgements.
-pub(crate) struct Acknowledged<'a> {
-    pub(crate) store: &'a RedisStore,
-    pub(crate) executor: &'a Executor,
-    pub(crate) acknowledgement: &'a Acknowledgement,
+/// Runs a dialect's operations, and waits for their acknowledgement.
+pub(super) struct Acknowledged<'a> {
+    store: &'a RedisStore,
+    executor: &'a Executor,
+    dialect: &'static dyn DialectOps,
 }
 
-impl Acknowledged<'_> {
+impl<'a> Acknowledged<'a> {
+    pub(super) fn new(store: &'a RedisStore) -> Self {
+        Self { store, executor: &store.executor, dialect: store.dialect.ops() }
+    }
+
     /// Acquires a lock, and releases it if the grant is not acknowledged.
-    pub(crate) async fn acquire(
+    pub(super) async fn acquire(
         self,
         request: &AcquireRequest,
         by: Moment,
@@ -55,9 +63,26 @@ impl Acknowledged<'_> {
             return Err(value_withdrawn());
         }
 
-        let reply = self.store.acquire(request, by).await?;
-        let Acquired::Granted(grant) = &reply.answer else { return Ok(reply) };
+        let reply = self.dialect.acquire(self.executor, request, by).await?;
+        if let Acquired::Granted(grant) = &reply.answer
+            && self.must_confirm(Change::Grant, &reply)
+        {
+            // Boxed, so that a lone server's grants do not pay for the size of this future.
+            Box::pin(self.confirm_grant(request, grant, &reply, sent, by)).await?;
+        }
+        Ok(reply)
+    }
 
+    /// Waits for the acknowledgement of a grant that was requested at `sent`, or withdraws it.
+    async fn confirm_grant(
+        &self,
+        request: &AcquireRequest,
+        grant: &Grant,
+        reply: &Reply<Acquired>,
+        sent: Moment,
+        by: Moment,
+    ) -> Result<(), StoreError> {
+        let clock = &self.executor.clock;
         let (key, retry_for) = match request.mode {
             // An open latch or barrier may have no key, and no position to lose.
             Mode::CountDown { .. } | Mode::Opening { .. } | Mode::Meeting { .. } => {
@@ -66,14 +91,11 @@ impl Acknowledged<'_> {
             _ => (Key::Required, self.retry_time(request, grant)),
         };
         let name = request.names.first();
-        let server = reply.incarnation.as_ref();
 
         let error = loop {
             let start = clock.now();
-            let Err(error) =
-                self.acknowledgement.confirm(self.executor, name, key, server, by).await
-            else {
-                return Ok(reply);
+            let Err(error) = self.confirm(Change::Grant, name, key, reply, by).await else {
+                return Ok(());
             };
 
             let took = clock.now().saturating_since(start).max(RETRY_INTERVAL);
@@ -167,12 +189,12 @@ impl Acknowledged<'_> {
 
     /// Renews leases, with one acknowledgement for the whole batch. An unacknowledged renewal is
     /// reported as unknown, so the lease keeps its previous deadline.
-    pub(crate) async fn renew(
+    pub(super) async fn renew(
         self,
         batch: &[RenewRequest],
         by: Moment,
     ) -> StoreResult<Vec<Renewed>> {
-        let mut reply = self.store.renew(batch, by).await?;
+        let mut reply = self.dialect.renew(self.executor, batch, by).await?;
 
         let extended = |response: &Renewed| matches!(response, Renewed::Extended { .. });
         for (request, response) in batch.iter().zip(&mut reply.answer) {
@@ -180,6 +202,12 @@ impl Acknowledged<'_> {
             if extended(response) && self.may_be_withdrawn(&request.names, request.token, value) {
                 *response = Renewed::Unknown;
             }
+        }
+
+        let completes_grant = batch.iter().any(|request| request.completes_grant);
+        let change = if completes_grant { Change::Grant } else { Change::Other };
+        if !self.must_confirm(change, &reply) {
+            return Ok(reply);
         }
 
         let mut confirmations = Vec::new();
@@ -192,15 +220,8 @@ impl Acknowledged<'_> {
             let is_covered = !confirmations.is_empty() && !self.executor.is_sharded();
             if !is_covered {
                 let name = request.names.first();
-                let server = reply.incarnation.as_ref();
                 // A concurrent release of this lease must not fail the others.
-                confirmations.push(self.acknowledgement.confirm(
-                    self.executor,
-                    name,
-                    Key::Optional,
-                    server,
-                    by,
-                ));
+                confirmations.push(self.confirm(change, name, Key::Optional, &reply, by));
             }
         }
 
@@ -222,39 +243,42 @@ impl Acknowledged<'_> {
 
     /// Exchanges a token. This cannot be undone: the new token holds the lease, and a retry waits
     /// for acknowledgement again.
-    pub(crate) async fn exchange_token(
+    pub(super) async fn exchange_token(
         self,
         request: &ExchangeRequest,
         by: Moment,
     ) -> StoreResult<Exchanged> {
-        let reply = self.store.exchange_token(request, by).await?;
+        let reply = self.dialect.exchange_token(self.executor, request, by).await?;
         if matches!(reply.answer, Exchanged::Granted(_)) {
-            self.confirm(&reply, request.names.first(), by).await.map_err(unknown)?;
+            let name = request.names.first();
+            self.confirm(Change::Grant, name, Key::Required, &reply, by).await.map_err(unknown)?;
         }
         Ok(reply)
     }
 
     /// Downgrades a lease. If a failover loses this, the lease stays exclusive with its previous
     /// expiry.
-    pub(crate) async fn downgrade(
+    pub(super) async fn downgrade(
         self,
         request: &DowngradeRequest,
         by: Moment,
     ) -> StoreResult<Downgraded> {
-        let reply = self.store.downgrade(request, by).await?;
+        let reply = self.dialect.downgrade(self.executor, request, by).await?;
         if matches!(reply.answer, Downgraded::Shared { .. }) {
-            self.confirm(&reply, &request.name, by).await.map_err(unknown)?;
+            self.confirm(Change::Other, &request.name, Key::Required, &reply, by)
+                .await
+                .map_err(unknown)?;
         }
         Ok(reply)
     }
 
     /// Changes a semaphore's limit. This is not undone, because waiters may already have used it.
-    pub(crate) async fn set_limit(
+    pub(super) async fn set_limit(
         self,
         request: &SetLimitRequest,
         by: Moment,
     ) -> StoreResult<LimitSet> {
-        let reply = self.store.set_limit(request, by).await?;
+        let reply = self.dialect.set_limit(self.executor, request, by).await?;
 
         // A latch's set-up is not safe to retry, because it would close a latch that has opened.
         let is_latch = self.store.capabilities().modes.latch_set_up;
@@ -262,60 +286,68 @@ impl Acknowledged<'_> {
             return Ok(reply);
         }
 
-        let server = reply.incarnation.as_ref();
-        self.acknowledgement
-            .confirm(self.executor, &request.name, Key::Optional, server, by)
+        self.confirm(Change::Other, &request.name, Key::Optional, &reply, by)
             .await
             .map_err(limit_unacknowledged)?;
         Ok(reply)
     }
 
-    pub(crate) async fn raise_fence(
+    pub(super) async fn raise_fence(
         self,
         request: &RaiseFenceRequest,
         by: Moment,
     ) -> StoreResult<Raised> {
-        let reply = self.store.raise_fence(request, by).await?;
+        let reply = self.dialect.raise_fence(self.executor, request, by).await?;
         if matches!(reply.answer, Raised::Raised) {
-            self.confirm(&reply, request.names.first(), by).await.map_err(unknown)?;
+            let name = request.names.first();
+            self.confirm(Change::Grant, name, Key::Required, &reply, by).await.map_err(unknown)?;
         }
         Ok(reply)
     }
 
-    pub(crate) async fn heal(self, request: &HealRequest, by: Moment) -> StoreResult<Healed> {
-        let reply = self.store.heal(request, by).await?;
+    pub(super) async fn heal(self, request: &HealRequest, by: Moment) -> StoreResult<Healed> {
+        let reply = self.dialect.heal(self.executor, request, by).await?;
         if matches!(reply.answer, Healed::Healed) {
-            self.confirm(&reply, request.names.first(), by).await.map_err(unknown)?;
+            let name = request.names.first();
+            self.confirm(Change::Grant, name, Key::Required, &reply, by).await.map_err(unknown)?;
         }
         Ok(reply)
     }
 
     /// Inspects a name for a caller that will rely on its holder.
-    pub(crate) async fn inspect(
+    pub(super) async fn inspect(
         self,
         request: &InspectRequest,
         by: Moment,
     ) -> StoreResult<Inspection> {
-        let reply = self.store.inspect(request, by).await?;
+        let unconfirmed = InspectRequest::new(request.name.clone());
+        let reply = self.store.inspect(&unconfirmed, by).await?;
         if matches!(reply.answer, Inspection::Held(_)) {
             // The reply stays true if the lease ends meanwhile.
-            let server = reply.incarnation.as_ref();
-            self.acknowledgement
-                .confirm(self.executor, &request.name, Key::Optional, server, by)
-                .await?;
+            self.confirm(Change::Other, &request.name, Key::Optional, &reply, by).await?;
         }
         Ok(reply)
     }
 
+    fn must_confirm<A>(&self, change: Change, reply: &Reply<A>) -> bool {
+        self.store.acknowledgements.iter().any(|level| level.covers(change, reply))
+    }
+
+    /// Waits for each level that covers the change in `reply`.
     async fn confirm<A>(
         &self,
-        reply: &Reply<A>,
+        change: Change,
         name: &LockName,
+        key: Key,
+        reply: &Reply<A>,
         by: Moment,
     ) -> Result<(), StoreError> {
-        self.acknowledgement
-            .confirm(self.executor, name, Key::Required, reply.incarnation.as_ref(), by)
-            .await
+        for level in self.store.acknowledgements.iter() {
+            if level.covers(change, reply) {
+                Box::pin(level.confirm(self.executor, name, key, reply, by)).await?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -340,20 +372,31 @@ fn value_withdrawn() -> StoreError {
     StoreError::new(StoreErrorKind::NotAcknowledged, Outcome::NotDone, message)
 }
 
-/// Turns hand-offs into retry hints. A hand-off is not acknowledged, but the waiter's own request
-/// is.
-pub(crate) struct RetryOnHandOff(pub(crate) Arc<dyn WakeupSink>);
+/// Turns hand-offs into retry hints if grants need acknowledgement. A hand-off is not acknowledged,
+/// but the waiter's own request is.
+pub(super) struct RetryOnHandOff {
+    sink: Arc<dyn WakeupSink>,
+    is_strict: bool,
+    replica_seen: Arc<ReplicaSeen>,
+}
+
+impl RetryOnHandOff {
+    pub(super) fn new(store: &RedisStore, sink: Arc<dyn WakeupSink>) -> Self {
+        Self { sink, is_strict: store.is_strict(), replica_seen: Arc::clone(&store.replica_seen) }
+    }
+}
 
 impl WakeupSink for RetryOnHandOff {
     fn wake(&self, wakeup: Wakeup) {
+        let must_retry = self.is_strict || self.replica_seen.get();
         let wakeup = match wakeup {
-            Wakeup::Granted(hand_off) => Wakeup::Turn(hand_off.token),
+            Wakeup::Granted(hand_off) if must_retry => Wakeup::Turn(hand_off.token),
             other => other,
         };
-        self.0.wake(wakeup);
+        self.sink.wake(wakeup);
     }
 
     fn broken(&self) {
-        self.0.broken();
+        self.sink.broken();
     }
 }

@@ -54,14 +54,24 @@ impl Topology {
                  quorum",
             );
         }
-        if url.acknowledge.level != Acknowledge::None {
+        let is_strict =
+            matches!(url.acknowledge.level, Acknowledge::Replicas(1..) | Acknowledge::Disk { .. });
+        if is_strict {
             return not_built(
-                "a Redis cluster does not support acknowledged grants; remove replicas= and \
-                 fsync= from the URL",
+                "a Redis cluster supports neither replicas=N nor fsync=yes; remove them from the \
+                 URL, and each grant waits for its primary's online replicas",
             );
         }
 
         Cluster::new(url, seeds, needs).map(Self::Cluster)
+    }
+
+    /// Returns separate connections to the same servers, for commands that block all later ones.
+    pub(crate) fn for_blocking_commands(&self) -> Result<Self, StoreError> {
+        match self {
+            Self::One(one) => one.for_blocking_commands().map(Self::One),
+            Self::Cluster(cluster) => Ok(Self::Cluster(cluster.for_blocking_commands())),
+        }
     }
 
     /// The restart guard, if one is configured.
@@ -125,7 +135,7 @@ impl Topology {
         }
     }
 
-    /// Executes one request before the deadline `by`.
+    /// Executes one request before the deadline `by`, after subscribing its listener if necessary.
     pub(crate) async fn execute(
         &self,
         request: &mut Request,
@@ -138,14 +148,24 @@ impl Topology {
             return result;
         }
 
+        if let Self::Cluster(cluster) = self
+            && let (Some(listener), Route::Slot(slot)) = (request.listener, &request.route)
+        {
+            Box::pin(cluster.ensure_subscribed(keys, listener, *slot, clock, by)).await;
+        }
+        self.send(request, clock, by).await
+    }
+
+    /// Executes one request before the deadline `by`.
+    pub(crate) async fn send(
+        &self,
+        request: &mut Request,
+        clock: &Clock,
+        by: Moment,
+    ) -> Result<Response, StoreError> {
         match self {
             Self::One(one) => one.execute(request, clock, by).await.map_err(StoreError::from),
-            Self::Cluster(cluster) => {
-                if let (Some(listener), Route::Slot(slot)) = (request.listener, &request.route) {
-                    Box::pin(cluster.ensure_subscribed(keys, listener, *slot, clock, by)).await;
-                }
-                Box::pin(cluster.execute(request, clock, by)).await
-            }
+            Self::Cluster(cluster) => Box::pin(cluster.execute(request, clock, by)).await,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Replaces the servers with prepared replies, for fuzzing the decoders.
 
-use std::{cell::RefCell, sync::Arc, vec};
+use std::{cell::RefCell, vec};
 
 use fencelock_store::StoreError;
 use redis::Value;
@@ -22,11 +22,5 @@ pub(crate) fn with_replies<T>(replies: Vec<Value>, work: impl FnOnce() -> T) -> 
 /// Returns the result of the next request, or `None` outside [`with_replies`].
 pub(super) fn next() -> Option<Result<Response, StoreError>> {
     let reply = REPLIES.with_borrow_mut(|replies| replies.as_mut().map(Iterator::next))?;
-    Some(reply.ok_or_else(|| StoreError::unknown("no reply is left")).map(|value| Response {
-        value,
-        server_info: Arc::default(),
-        resent: false,
-        by_text: false,
-        connection: 0,
-    }))
+    Some(reply.ok_or_else(|| StoreError::unknown("no reply is left")).map(Response::scripted))
 }

@@ -42,7 +42,7 @@ impl Schedule<'_> {
     /// Lets the renewal become overdue, and then succeed. Returns the stop request in between.
     async fn survive_outage(&mut self) -> Option<Stop> {
         let stop = self.stop_at(self.before_end(2_600)).await;
-        self.lease.guard.renew(self.lease.timing.ttl).await.expect("a valid lease");
+        self.lease.guard.extend_claim(self.lease.timing.ttl).await.expect("a valid lease");
         stop
     }
 
@@ -101,7 +101,7 @@ async fn renewal_postpones_term_kill_and_the_watchdog() {
     with_schedule(&[], async |it| {
         let first = it.watchdog();
         assert_eq!(it.stop_at(it.before_end(10_000)).await, None);
-        it.lease.guard.renew(it.lease.timing.ttl).await.expect("a valid lease");
+        it.lease.guard.extend_claim(it.lease.timing.ttl).await.expect("a valid lease");
         it.assert_stops(StopReason::Lost, 2_600, 600).await;
         assert_ne!(it.watchdog(), first);
         assert_eq!(it.watchdog(), Some(it.lease.instant(it.before_end(600))));
@@ -144,7 +144,7 @@ async fn max_hold_during_an_ignored_outage_applies_only_if_the_lease_survives() 
             assert_eq!(it.stop_at(term_at).await, None);
 
             if survives {
-                it.lease.guard.renew(it.lease.timing.ttl).await.expect("a valid lease");
+                it.lease.guard.extend_claim(it.lease.timing.ttl).await.expect("a valid lease");
                 let kill_at = Some(it.lease.instant(it.lease.timing.kill_at(end)));
                 let stop = Stop { reason: StopReason::MaxHold, kill_at };
                 assert_eq!(it.stop_at(term_at).await, Some(stop));
@@ -193,7 +193,7 @@ async fn reported_loss_allows_one_grace_period() {
         let now = it.clock.now();
         assert_eq!(it.stop_at(now).await, None);
         let _ = it.client.danger().force_release("job").await.expect("a release");
-        it.lease.guard.renew(it.lease.timing.ttl).await.expect_err("a lost lease");
+        it.lease.guard.extend_claim(it.lease.timing.ttl).await.expect_err("a lost lease");
         let kill_at = Some(it.lease.instant(now.saturating_add(Duration::from_secs(2))));
         assert_eq!(it.stop_at(now).await, Some(Stop { reason: StopReason::Lost, kill_at }));
     })
@@ -206,7 +206,7 @@ async fn loss_before_the_lease_is_followed_is_reported() {
     for on_lost in ["term", "ignore"] {
         with_schedule(&[(Key::OnLost, on_lost)], async |it| {
             let _ = it.client.danger().force_release("job").await.expect("a release");
-            it.lease.guard.renew(it.lease.timing.ttl).await.expect_err("a lost lease");
+            it.lease.guard.extend_claim(it.lease.timing.ttl).await.expect_err("a lost lease");
 
             // The command has only just started, so it gets no grace period.
             let kill_at = Some(it.lease.instant(Moment::START));

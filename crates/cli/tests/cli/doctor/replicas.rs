@@ -33,6 +33,28 @@ fn settings_that_undermine_a_sentinel_failover_are_found_and_fixed() {
 }
 
 #[test]
+fn default_url_is_sound_unless_grants_cannot_wait_for_the_replica() {
+    let service = service(1);
+    let [primary, replica] = service.servers() else { panic!("two servers") };
+    redis(primary, "SET first write");
+    primary.await_replication(1);
+    let fixture = at(&service.url());
+    let report = fixture.run(["doctor"]).stdout;
+    assert!(report.contains("every online replica (1 now)"), "{report}");
+    assert_sound(&fixture);
+
+    let opted_out = at(&format!("{}?replicas=0", service.url()));
+    let fix = assert_finds(&opted_out, "warn", "acknowledgement", "can lose a held lock");
+    assert_eq!(fix, "remove replicas=0 from the URL");
+
+    for (server, status) in [(primary, "fail"), (replica, "warn")] {
+        redis(server, "ACL SETUSER default -wait -pexpireat");
+        apply(&assert_finds(&fixture, status, "permissions", "wait pexpireat"));
+        assert_sound(&fixture);
+    }
+}
+
+#[test]
 fn a_primary_without_masterauth_is_found_and_fixed() {
     let service = service(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };

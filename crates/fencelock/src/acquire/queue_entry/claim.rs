@@ -10,7 +10,7 @@ use fencelock_store::StoreError;
 use crate::{
     acquire::wait_state::WaitState,
     guard::Guard,
-    types::{Error, Renew},
+    types::{Error, ErrorKind, Renew},
 };
 
 /// A grant that may have less than the TTL left.
@@ -46,7 +46,7 @@ impl Claim {
             wait.deadline.note_delay_past_limit(&timeouts);
             wait.deadline.cutoff(&timeouts)
         };
-        let renewal = context.clock.timeout_at(cutoff, self.guard.renew(plan.ttl().into()));
+        let renewal = context.clock.timeout_at(cutoff, self.guard.extend_claim(plan.ttl().into()));
         let renewed = Box::pin(renewal).await.unwrap_or_else(|| {
             let error = StoreError::unknown("the wait ended before the store confirmed the grant");
             Err(context.store_error(error).with_names(plan.names()))
@@ -55,8 +55,10 @@ impl Claim {
         // The client's turn is for the work of its tasks, so the extension must not use it up.
         self.guard.cell().local.begin_turn(context.clock.now());
 
-        // The keeper may have succeeded meanwhile.
-        if self.needs_extension(wait) { renewed } else { Ok(()) }
+        // The keeper may have succeeded meanwhile, but its renewals need not reach the replicas.
+        let is_unconfirmed =
+            renewed.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotAcknowledged);
+        if is_unconfirmed || self.needs_extension(wait) { renewed } else { Ok(()) }
     }
 
     fn needs_extension(&self, wait: &WaitState<'_>) -> bool {

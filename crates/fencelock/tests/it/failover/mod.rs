@@ -2,6 +2,7 @@
 
 mod first_limit;
 mod late_withdrawal;
+mod online_replicas;
 mod ownership;
 mod planned;
 mod replication;

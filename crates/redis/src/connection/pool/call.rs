@@ -81,6 +81,11 @@ fn forbidding_policy<'s>(session: &'s Session, request: &Request) -> Option<&'s 
     if request.is_acquire { session.eviction() } else { None }
 }
 
+/// Returns whether the reply may be a grant, and must wait for a new count of the server's replicas.
+fn awaits_recount(session: &Session, request: &Request) -> bool {
+    request.may_grant && session.is_recount_pending()
+}
+
 impl<'a> Call<'a> {
     pub(super) fn new(manager: Arc<ConnectionManager>, target: &'a Arc<Target>) -> Self {
         Self { manager, target, progress: Mutex::default() }
@@ -164,7 +169,7 @@ impl<'a> Call<'a> {
             return Ok(None);
         }
 
-        self.mark_sent(&session);
+        self.mark_sent(&session, request);
         let (command, by_text) = request.on(session.known(), self.allowed(), form);
         Ok(Some(Prepared { session, command, by_text }))
     }
@@ -182,7 +187,8 @@ impl<'a> Call<'a> {
             (Ok(value), Some(server_info))
                 if !matches!(value, Value::ServerError(_))
                     && server_info.is_usable()
-                    && forbidding_policy(session, request).is_none() =>
+                    && forbidding_policy(session, request).is_none()
+                    && !awaits_recount(session, request) =>
             {
                 session.mark_responsive();
                 request.learn(session.known(), by_text, &value);
@@ -211,7 +217,7 @@ impl<'a> Call<'a> {
         entry.hold(self.check_eviction(&session, request)).await.map_err(SendError::Unusable)?;
         entry.hold(self.admit(&session, request)).await.map_err(SendError::Unusable)?;
 
-        self.mark_sent(&session);
+        self.mark_sent(&session, request);
         let (command, by_text) = request.on(session.known(), self.allowed(), form);
         let pending =
             if request.asking { session.send_asking(&command) } else { session.send(&command) };
@@ -295,7 +301,13 @@ impl<'a> Call<'a> {
         progress.session = Some(Arc::clone(session));
     }
 
-    fn mark_sent(&self, session: &Arc<Session>) {
+    /// Records that the request is about to be submitted, behind a count of replicas if it needs one.
+    fn mark_sent(&self, session: &Arc<Session>, request: &mut Request) {
+        if request.may_grant {
+            session.start_recount();
+        }
+        request.position = session.next_position();
+
         let mut progress = self.progress();
         progress.sent_when_suspect = session.is_suspect();
         progress.was_sent = true;
@@ -348,6 +360,9 @@ impl<'a> Call<'a> {
             return Err(SendError::Unusable(Failure { outcome: Outcome::Unknown, ..refusal }));
         }
 
+        if awaits_recount(session, request) {
+            Box::pin(session.finish_recount()).await;
+        }
         Ok(Response::new(value, server_info, by_text, session))
     }
 

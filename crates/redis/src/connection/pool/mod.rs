@@ -91,6 +91,12 @@ impl Pool {
         Ok(Self { managers: Mutex::default(), target, closed: AtomicBool::new(false) })
     }
 
+    /// Creates further connections to the same server, which share this pool's view of failovers.
+    pub(crate) fn for_blocking_commands(&self) -> Result<Self, StoreError> {
+        let target = Arc::new(self.target.for_blocking_commands()?);
+        Ok(Self { managers: Mutex::default(), target, closed: AtomicBool::new(false) })
+    }
+
     /// The server's name in messages.
     pub(crate) fn at(&self) -> &str {
         &self.target.server.at

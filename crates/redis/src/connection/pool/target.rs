@@ -55,6 +55,12 @@ impl Target {
         Self { server, router, dialled, guard, announced, has_connected: AtomicBool::new(false) }
     }
 
+    /// Returns the target of further connections, which grant nothing and share the router.
+    pub(super) fn for_blocking_commands(&self) -> Result<Self, StoreError> {
+        let server = self.server.for_blocking_commands()?;
+        Ok(Self { router: Arc::clone(&self.router), ..Self::new(server, None, self.announced) })
+    }
+
     /// Opens a session with the server that the router chooses, and verifies the server's role.
     pub(super) async fn dial(&self, demoted: &Demoted) -> Result<Arc<Session>, Failure> {
         let server = &self.server;

@@ -84,6 +84,9 @@ impl Session {
 
         if let Ok(info) = &reply {
             self.compare_and_delete.learn(info);
+            if let Some(replicas) = &self.replicas {
+                replicas.learn(info);
+            }
         }
 
         let is_denied =

@@ -6,6 +6,7 @@
 mod channel_guard;
 mod compare_and_delete;
 mod info;
+pub(crate) mod replicas;
 mod response;
 mod server;
 mod server_info;
@@ -23,6 +24,7 @@ use std::{
 use fencelock_core::Moment;
 use fencelock_store::rt;
 
+use self::replicas::ReplicaCount;
 pub(crate) use self::{
     channel_guard::ChannelGuard,
     compare_and_delete::CompareAndDelete,
@@ -47,6 +49,8 @@ use crate::{
 pub(crate) struct Session {
     number: u64,
     pipeline: Pipeline,
+    /// How many requests have been submitted.
+    submitted: AtomicU64,
     subscribers: Arc<Subscribers>,
     /// Since when a request has gone unanswered, on the store's clock; 0 when none has.
     silent_since: AtomicU64,
@@ -61,6 +65,8 @@ pub(crate) struct Session {
     accepts_redis_6: bool,
     /// Set if the URL accepts eviction, or the server has stopped evicting since its `INFO`.
     ignores_eviction: AtomicBool,
+    /// Present if grants wait for the online replicas.
+    replicas: Option<ReplicaCount>,
     known: LoadedScripts,
     /// The host's addresses at the time of connecting.
     addresses: Vec<SocketAddr>,
@@ -114,6 +120,7 @@ impl Session {
         let session = Arc::new(Self {
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
             pipeline: Pipeline::new(stream, Arc::clone(&subscribers)),
+            submitted: AtomicU64::new(0),
             subscribers,
             silent_since: AtomicU64::new(0),
             server_info: OnceLock::new(),
@@ -123,6 +130,7 @@ impl Session {
             redis_6: greeting.redis_6,
             accepts_redis_6: server.needs.accepts_redis_6,
             ignores_eviction: AtomicBool::new(server.url.accepts_eviction),
+            replicas: server.needs.replica_seen.clone().map(ReplicaCount::new),
             known: greeting.cached,
             addresses: resolved.addresses.clone(),
             compare_and_delete: Arc::clone(&server.compare_and_delete),
@@ -261,6 +269,11 @@ impl Session {
     /// Returns the connection's ID, which is unique in this process.
     pub(super) fn number(&self) -> u64 {
         self.number
+    }
+
+    /// Returns the position of a request that is about to be submitted.
+    pub(super) fn next_position(&self) -> u64 {
+        self.submitted.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Returns the scripts that the server is known to have.

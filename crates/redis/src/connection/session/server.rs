@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fencelock_store::StoreError;
 use redis::Value;
 
-use super::CompareAndDelete;
+use super::{CompareAndDelete, replicas::ReplicaSeen};
 use crate::{
     config::url::{Endpoint, RedisUrl},
     connection::transport::handshake,
@@ -34,6 +34,8 @@ pub(crate) struct Needs {
     pub(crate) accepts_redis_6: bool,
     /// Rejects a new connection whose server does not belong to the cluster.
     pub(crate) check_slots: Option<Arc<SlotsCheck>>,
+    /// Makes each connection count its server's replicas, and record here that it has seen one.
+    pub(crate) replica_seen: Option<Arc<ReplicaSeen>>,
 }
 
 /// The settings and capabilities shared by all sessions with a server.
@@ -70,5 +72,11 @@ impl Server {
             allowed: EvalSupport::default(),
             compare_and_delete: Arc::default(),
         })
+    }
+
+    /// Returns the settings for connections that run no dialect's scripts and count no replicas.
+    pub(crate) fn for_blocking_commands(&self) -> Result<Self, StoreError> {
+        let needs = Needs { scripts: Vec::new(), replica_seen: None, ..self.needs.clone() };
+        Self::new(&self.url, self.role, &needs)
     }
 }

@@ -59,11 +59,7 @@ impl ServerInfo {
 
     /// Reads the lines of INFO.
     pub(crate) fn read(value: &Value) -> Option<Self> {
-        let text = match value {
-            Value::BulkString(bytes) => std::str::from_utf8(bytes).ok()?,
-            Value::SimpleString(text) | Value::VerbatimString { text, .. } => text,
-            _ => return None,
-        };
+        let text = text_of(value)?;
         let field = |name: &str| {
             text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
         };
@@ -176,6 +172,15 @@ impl ServerInfo {
         let message =
             format!("{at} runs {version}; fencelock requires at least Redis 7.0 or Valkey 7.2");
         Some(Failure { kind: StoreErrorKind::Config, message, ..error::unreachable(at, "") })
+    }
+}
+
+/// Returns the text of a reply to `INFO`.
+pub(super) fn text_of(value: &Value) -> Option<&str> {
+    match value {
+        Value::BulkString(bytes) => std::str::from_utf8(bytes).ok(),
+        Value::SimpleString(text) | Value::VerbatimString { text, .. } => Some(text),
+        _ => None,
     }
 }
 

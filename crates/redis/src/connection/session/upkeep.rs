@@ -27,6 +27,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Retires a connection with subscribers once it stops replying, so that they resubscribe.
+///
+/// This also keeps the count of replicas current for waiters that send no request.
 pub(super) async fn heartbeat(session: Weak<Session>, network: Network) {
     let interval = network.health_check_interval;
     let mut pause = interval;
@@ -39,12 +41,21 @@ pub(super) async fn heartbeat(session: Weak<Session>, network: Network) {
 
         let quiet = session.quiet_for();
         pause = if quiet <= interval { interval - quiet } else { interval };
-        if quiet < interval || session.subscribers().is_empty() {
+        let must_recount = session.is_recount_due();
+        let is_due = quiet >= interval || must_recount;
+        if !is_due || session.subscribers().is_empty() {
             continue;
         }
 
+        let probe = async {
+            if must_recount {
+                session.recount().await;
+            } else {
+                session.ping().await;
+            }
+        };
         let timeout = reply_timeout(&network);
-        if rt::timeout(timeout, session.ping()).await.is_none() {
+        if rt::timeout(timeout, probe).await.is_none() {
             rt::sleep(CATCH_UP).await;
             if session.quiet_for() >= timeout {
                 session.retire();

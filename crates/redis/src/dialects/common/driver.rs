@@ -91,11 +91,12 @@ pub(crate) async fn shorten(
 /// Exchanges a token. `fence` decodes the fields that follow a grant's remaining time.
 pub(crate) async fn exchange_token(
     executor: &Executor,
-    call: Request,
+    mut call: Request,
     request: &ExchangeRequest,
     by: Moment,
     fence: impl Fn(&[Value]) -> Result<Fence, DecodeError>,
 ) -> StoreResult<Exchanged> {
+    call.may_grant = true;
     let response = execute_as_holder(executor, call, by).await?;
 
     let granted = |left: &Value, rest: &[Value], novelty| {

@@ -37,6 +37,7 @@ pub(crate) async fn exchange_token(
     call.arg(ahead_us().as_bytes());
     call.arg(&listener_digits(request.listener));
 
+    call.may_grant = true;
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, at| match letter {
         b'g' => {

@@ -19,7 +19,7 @@ fn executor() -> Executor {
 }
 
 fn response(value: Value) -> Response {
-    Response { value, server_info: Arc::default(), resent: false, by_text: false, connection: 0 }
+    Response::scripted(value)
 }
 
 fn request() -> AcquireRequest {

@@ -221,6 +221,7 @@ async fn held(
 
     let mut reply = Reply::new(response).with_incarnation(seen.incarnation);
     reply.started = seen.started;
+    reply.replicated = seen.replicated;
     Ok(reply)
 }
 

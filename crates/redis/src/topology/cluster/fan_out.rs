@@ -50,6 +50,7 @@ where
                 let mut seen = Reply::new(()).with_incarnation(reply.incarnation);
                 seen.at = reply.at;
                 seen.started = reply.started;
+                seen.replicated = reply.replicated;
                 last_reply = Some(seen);
             }
             Err(error) if missing.is_none() => return Err(error),

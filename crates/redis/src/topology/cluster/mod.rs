@@ -47,7 +47,7 @@ pub(crate) use self::listeners::{Listener, Listeners};
 use self::{
     gate::Gates,
     map::SlotMap,
-    nodes::{Node, Nodes},
+    nodes::{Lane, Node, Nodes},
     redirect::Redirect,
     refresh::{REFRESH_INTERVAL, REFUSAL_REFRESH_INTERVAL, RateLimit},
 };
@@ -66,6 +66,7 @@ use crate::{
 pub(crate) struct Cluster {
     shared: Arc<Shared>,
     pub(crate) listeners: Listeners,
+    lane: Lane,
 }
 
 /// The state shared with the task that refreshes the slot map.
@@ -104,7 +105,13 @@ impl Cluster {
             failovers: Arc::default(),
             primaries: Mutex::default(),
         };
-        Ok(Self { shared: Arc::new(shared), listeners: Listeners::default() })
+        Ok(Self { shared: Arc::new(shared), listeners: Listeners::default(), lane: Lane::Usual })
+    }
+
+    /// Returns a client with the same slot map, and separate connections.
+    pub(crate) fn for_blocking_commands(&self) -> Self {
+        let shared = Arc::clone(&self.shared);
+        Self { shared, listeners: Listeners::default(), lane: Lane::Blocking }
     }
 
     /// The store's name in messages.
@@ -149,7 +156,7 @@ impl Cluster {
         clock: &Clock,
         by: Moment,
     ) -> Result<Response, StoreError> {
-        let mut attempt = Attempt::default();
+        let mut attempt = Attempt { lane: self.lane, ..Attempt::default() };
         let mut error = match self.follow_redirects(request, &mut attempt, clock, by).await {
             Ok(response) => return Ok(response),
             Err(error) => error,
@@ -191,8 +198,7 @@ impl Cluster {
             let failure = match result {
                 Ok(mut response) => {
                     response.resent |= attempt.uncertain;
-                    // A node's incarnation does not describe a slot, which can migrate.
-                    response.server_info = Arc::default();
+                    response.route = Route::Server(Arc::clone(&node.address));
                     return Ok(response);
                 }
                 Err(NoResponse::Ended(error)) => {
@@ -207,7 +213,7 @@ impl Cluster {
                 // A Sentinel, or a server with other permissions, can still accept the login.
                 let is_refused =
                     matches!(failure.kind, StoreErrorKind::Denied | StoreErrorKind::Config);
-                if is_refused || node.connections.has_failed_to_connect() {
+                if is_refused || node.pool(self.lane).has_failed_to_connect() {
                     self.shared.refused(clock.now());
                 }
                 return Err(attempt.end(failure).into());
@@ -233,7 +239,7 @@ impl Cluster {
                     let target = Box::pin(query).await;
                     attempt.asking = target.map_err(|error| attempt.overdue(error, self.at()))?;
                 }
-                Redirect::Pause if !node.connections.has_failed_to_connect() => {}
+                Redirect::Pause if !node.pool(self.lane).has_failed_to_connect() => {}
                 // A loading node can fail its membership check, and so never replies with `MOVED`.
                 Redirect::Pause | Redirect::Lost => {
                     self.shared.refresh(None, Some(&node.address), clock, by).await;
@@ -306,14 +312,14 @@ impl Shared {
         if let Some(address) = attempt.asking.take() {
             let node = self.nodes.at(&address)?;
             request.asking = true;
-            let result = Box::pin(node.connections.execute(request, clock, by)).await;
+            let result = Box::pin(node.pool(attempt.lane).execute(request, clock, by)).await;
             request.asking = false;
             return Ok((node, result));
         }
 
         let Some(queue) = self.gates.queue(self.is_known.load(Ordering::Acquire)) else {
             let node = self.node(&request.route)?;
-            let result = Box::pin(node.connections.execute(request, clock, by)).await;
+            let result = Box::pin(node.pool(attempt.lane).execute(request, clock, by)).await;
             return Ok((node, result));
         };
 
@@ -326,7 +332,7 @@ impl Shared {
 
         let node = self.node(&request.route)?;
         let result = {
-            let mut executing = Box::pin(node.connections.execute(request, clock, by));
+            let mut executing = Box::pin(node.pool(attempt.lane).execute(request, clock, by));
             // Submit to the connection or its queue before releasing the gate.
             let early = rt::once(executing.as_mut()).await;
             entry.open();
@@ -375,6 +381,7 @@ impl fmt::Debug for Shared {
 /// The state of one request across redirections.
 #[derive(Debug, Default)]
 struct Attempt {
+    lane: Lane,
     /// An earlier copy of the request may have executed.
     uncertain: bool,
     /// The target of an `ASK` redirection, valid for one send.

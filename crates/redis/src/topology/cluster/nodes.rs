@@ -25,6 +25,25 @@ use crate::{
 pub(super) struct Node {
     pub(super) address: Address,
     pub(super) connections: Pool,
+    blocking: Pool,
+}
+
+/// Selects one of a node's two sets of connections.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Lane {
+    #[default]
+    Usual,
+    /// The connections for `WAIT`, which blocks every later command.
+    Blocking,
+}
+
+impl Node {
+    pub(super) fn pool(&self, lane: Lane) -> &Pool {
+        match lane {
+            Lane::Usual => &self.connections,
+            Lane::Blocking => &self.blocking,
+        }
+    }
 }
 
 /// The known nodes, by address.
@@ -81,8 +100,9 @@ impl Nodes {
         let announced = self.is_announced(address).then_some(Announced::ClusterNode);
         let connections =
             Pool::for_cluster_node(&self.url(address), &self.needs_at(address), announced)?;
+        let blocking = connections.for_blocking_commands()?;
 
-        let node = Arc::new(Node { address: Arc::clone(address), connections });
+        let node = Arc::new(Node { address: Arc::clone(address), connections, blocking });
         known.nodes.insert(Arc::clone(address), Arc::clone(&node));
         Ok(node)
     }
@@ -174,6 +194,7 @@ impl Nodes {
         // Close connections outside the lock, because that notifies subscribers.
         for node in nodes {
             node.connections.close();
+            node.blocking.close();
         }
     }
 

@@ -50,6 +50,13 @@ async fn lose_withdrawal(
     request: &AcquireRequest,
     ending: Ending,
 ) {
+    // After two grants the connection for `WAIT` is open, so its handshake is not counted below.
+    for _ in 0..2 {
+        let mut earlier = self::request(&["earlier"]);
+        earlier.mode = request.mode.clone();
+        failure(store, &earlier).await;
+    }
+
     proxy.target_commands(&["WAIT"]);
     proxy.hold_requests();
 

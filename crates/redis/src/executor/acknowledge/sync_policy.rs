@@ -3,10 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use fencelock_core::Moment;
-use fencelock_store::{Clock, StoreErrorKind};
+use fencelock_store::{Clock, StoreError, StoreErrorKind};
 
 use crate::{
-    connection::{NoResponse, Pool},
     error::{self, Failure},
     notice,
     protocol::{
@@ -14,6 +13,7 @@ use crate::{
         reply,
         request::{Order, Request, Resend},
     },
+    topology::Topology,
 };
 
 const HIDDEN: &str = "this server confirms a grant before it is on disk unless appendfsync is always; \
@@ -35,7 +35,7 @@ impl SyncPolicy {
     /// documented ACL does not include `CONFIG`.
     pub(super) async fn check(
         &self,
-        server: &Pool,
+        server: &Topology,
         connection: u64,
         clock: &Clock,
         by: Moment,
@@ -48,11 +48,9 @@ impl SyncPolicy {
         command.arg("GET").arg("appendfsync");
         let mut request = Request::command(command, Resend::Idempotent, Order::Any);
 
-        let settings = match server.execute(&mut request, clock, by).await {
+        let settings = match server.send(&mut request, clock, by).await {
             Ok(response) => response.value,
-            Err(NoResponse::Failed(failure)) if failure.kind != StoreErrorKind::Unavailable => {
-                redis::Value::Nil
-            }
+            Err(error) if !is_unanswered(&error) => redis::Value::Nil,
             Err(_) => {
                 return Err(Failure {
                     kind: StoreErrorKind::NotAcknowledged,
@@ -89,4 +87,8 @@ impl SyncPolicy {
             }
         }
     }
+}
+
+fn is_unanswered(error: &StoreError) -> bool {
+    matches!(error.kind(), StoreErrorKind::Unavailable | StoreErrorKind::Closed)
 }

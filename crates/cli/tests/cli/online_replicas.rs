@@ -1,0 +1,63 @@
+//! Commands wait for a primary's online replicas by default.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use fencelock_testkit::{Proxy, Replicated};
+
+use crate::support::{Fixture, PATIENT, finish};
+
+/// Starts a primary whose replica is online.
+fn pair() -> Replicated {
+    let servers = Replicated::without_sentinels(1);
+    servers.primary().cli(&["SET", "first", "write"]);
+    servers.primary().await_replication(1);
+    servers
+}
+
+#[test]
+fn call_that_may_not_wait_reports_a_silent_replica_as_unavailable() {
+    let servers = pair();
+    servers.replicas()[0].freeze();
+    let fixture = Fixture::at(&format!("{}?{PATIENT}", servers.primary().url()));
+
+    for flag in ["--no-wait", "--cron", "--wait=1s"] {
+        let ended = fixture.run(["run", "job", flag, "--", "echo", "ran"]);
+
+        assert_eq!((ended.code, ended.stdout.as_str()), (69, ""), "{flag}: {ended:?}");
+    }
+}
+
+#[test]
+fn run_and_elect_outlast_a_pause_of_the_replica() {
+    let servers = pair();
+    let replica = servers.replicas()[0];
+    replica.freeze();
+    let fixture = Fixture::at(&servers.primary().url());
+
+    let mut run = fixture.start(["run", "job", "--", "touch", "ran"]);
+    let mut elect = fixture.start(["elect", "leader", "--", "touch", "led"]);
+    sleep(Duration::from_secs(5));
+    assert!(!fixture.path("ran").exists());
+    assert!(!fixture.path("led").exists());
+
+    replica.resume();
+    for (process, file) in [(&mut run, "ran"), (&mut elect, "led")] {
+        let ended = finish(process);
+
+        assert_eq!(ended.code, 0, "{ended:?}");
+        assert!(fixture.path(file).exists());
+    }
+}
+
+#[test]
+fn new_cron_job_gets_its_lock_on_a_distant_primary() {
+    let servers = pair();
+    let proxy = Proxy::start(servers.primary());
+    proxy.delay_requests(Duration::from_millis(150));
+    proxy.delay_replies(Duration::from_millis(150));
+
+    let ended = Fixture::at(&proxy.url()).run(["run", "job", "--cron", "--", "echo", "ran"]);
+
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, "ran\n"), "{ended:?}");
+}

@@ -1,0 +1,77 @@
+//! Reports which replicas a grant waits for.
+
+use fencelock_store::doctor::Check;
+
+use super::{
+    Setup, access,
+    durability::{disk_acknowledgement, guard_form, lags},
+    server::Server,
+};
+use crate::{config::url::Acknowledge, connection::restart_guard::Form};
+
+const NAME: &str = "acknowledgement";
+const RISK: &str = "so a failover can lose a held lock";
+
+/// Returns `None` if the server hides what a strict level depends on.
+pub(super) async fn check(setup: &Setup<'_>, server: &Server) -> Option<Check> {
+    if let Err(failure) = disk_acknowledgement(setup, server)? {
+        return Some(failure);
+    }
+
+    if setup.url.acknowledge.awaits_online_replicas() {
+        Some(of_online_replicas(setup, server).await)
+    } else {
+        of_chosen_replicas(setup, server)
+    }
+}
+
+async fn of_online_replicas(setup: &Setup<'_>, server: &Server) -> Check {
+    let Some(online) = server.online_replicas() else {
+        let detail = "the server hides its replicas, so grants wait for none";
+        let mut check = server.or_unknown(NAME, None);
+        check.detail = format!("{detail}: {}", check.detail);
+        return check;
+    };
+
+    if online == 0 {
+        Check::ok(NAME, "no replica is online, so the primary grants alone")
+    } else if access::lacks(server, "wait", &setup.scratch_key()).await {
+        let fix = "enable the WAIT command, or use fencing tokens";
+        Check::warn(NAME, format!("the server lacks WAIT, {RISK}"), fix)
+    } else {
+        Check::ok(NAME, format!("grants wait for every online replica ({online} now)"))
+    }
+}
+
+fn of_chosen_replicas(setup: &Setup<'_>, server: &Server) -> Option<Check> {
+    let required = setup.required_replicas();
+    let online = lags(server)?.len();
+    let detail = format!("grants wait for {required} of {online} replicas");
+
+    Some(if required > online {
+        Check::fail(NAME, detail, "start the missing replicas, or lower replicas= in the URL")
+    } else if online == 0 {
+        Check::ok(NAME, "not needed without replicas")
+    } else if required > 0 {
+        Check::ok(NAME, detail)
+    } else if guard_form(setup) == Some(Form::Scripts) {
+        Check::ok(NAME, "the strict restart guard covers leases lost in a failover")
+    } else if setup.request.in_quorum {
+        let fix = format!(
+            "add ?replicas={online} to the URL; grants then pause while a replica is missing"
+        );
+        Check::warn(NAME, format!("{detail}, {RISK}"), fix)
+    } else {
+        Check::warn(NAME, format!("{detail}, {RISK}"), "remove replicas=0 from the URL")
+    })
+}
+
+impl Setup<'_> {
+    /// Returns how many replicas the URL requires, whether or not they are online.
+    pub(super) fn required_replicas(&self) -> usize {
+        match self.url.acknowledge.level {
+            Acknowledge::None | Acknowledge::OnlineReplicas => 0,
+            Acknowledge::Replicas(replicas) | Acknowledge::Disk { replicas } => replicas.into(),
+        }
+    }
+}
