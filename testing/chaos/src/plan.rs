@@ -144,6 +144,8 @@ pub enum Effect {
     Outage,
     /// The store drops valid leases, but grants no conflicting ones.
     EarlyLoss,
+    /// Only a lease from before the fault can overlap another, because it has lost a renewal.
+    LostRenewal,
     /// Holders overlap for at most one TTL.
     Overlap,
 }
@@ -171,8 +173,9 @@ impl Fault {
             | (Self::EmptyRestart, Sentinel | Acknowledged | Cluster)
             | (Self::ClockSkew, Redis | Sentinel) => return None,
             (Self::EmptyRestart, Quorum) => Effect::EarlyLoss,
+            (Self::CrashFailover, Sentinel | Cluster) => Effect::LostRenewal,
             (Self::EmptyRestart | Self::Flush | Self::ClockForward | Self::ClockSkew, _)
-            | (Self::CrashFailover | Self::PauseFailover | Self::SplitBrain, Sentinel | Cluster)
+            | (Self::PauseFailover | Self::SplitBrain, Sentinel | Cluster)
             | (Self::PlannedFailover | Self::RollingRestart, Sentinel) => Effect::Overlap,
             _ => Effect::Outage,
         })

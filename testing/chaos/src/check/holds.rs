@@ -14,6 +14,8 @@ use crate::{
 pub(super) struct Hold<'a> {
     pub(super) grant: &'a Grant,
     pub(super) lock: &'a Lock,
+    /// When the store granted the lease, which a local pass continues.
+    pub(super) leased_at: Time,
     pub(super) until: Time,
     /// Whether the holder recorded its own end.
     pub(super) ended: bool,
@@ -66,7 +68,13 @@ pub(super) fn by_name(events: &[Event]) -> BTreeMap<&str, Vec<Hold<'_>>> {
     }
     grants.sort_by_key(|grant| grant.from);
     let mut holds = BTreeMap::<_, Vec<_>>::new();
+    let mut first_grants = HashMap::new();
     for grant in grants {
+        let leased_at = match &grant.lease {
+            Some(lease) => *first_grants.entry(lease).or_insert(grant.from),
+            None => grant.from,
+        };
+
         let outcome = outcomes.remove(&grant.id).unwrap_or_default();
         let deadline = grant.until.max(outcome.extended);
         let until = match outcome.ended {
@@ -79,7 +87,7 @@ pub(super) fn by_name(events: &[Event]) -> BTreeMap<&str, Vec<Hold<'_>>> {
             }
         };
         for lock in &grant.locks {
-            let hold = Hold { grant, lock, until, ended: outcome.ended.is_some() };
+            let hold = Hold { grant, lock, leased_at, until, ended: outcome.ended.is_some() };
             holds.entry(lock.name.as_str()).or_default().push(hold);
         }
     }

@@ -110,6 +110,23 @@ fn overlap_is_admitted_only_within_one_ttl_of_data_loss() {
 }
 
 #[test]
+fn lost_renewal_admits_only_the_overlap_of_a_lease_from_before_the_fault() {
+    let overlap = |first: &[Grant]| {
+        let grants = [first, &[grant(Exclusive, 9, 300, 9000)]].concat();
+        violations(&grants, &[window(Effect::LostRenewal)])
+    };
+    let pass = |number, from, until| Grant {
+        lease: Some(String::new()),
+        ..grant(Exclusive, number, from, until)
+    };
+
+    assert_eq!(overlap(&[grant(Exclusive, 1, 100, 400)]), []);
+    assert_eq!(overlap(&[grant(Exclusive, 1, 101, 400)]), [Rule::Exclusion]);
+    assert_eq!(overlap(&[pass(1, 90, 110), pass(2, 120, 400)]), []);
+    assert_eq!(overlap(&[pass(1, 101, 110), pass(2, 120, 400)]), [Rule::Exclusion]);
+}
+
+#[test]
 fn stall_admits_only_a_slightly_late_kill() {
     let overlap = |usage, until, events: &[Event]| {
         let first = Grant { usage, ..grant(Exclusive, 1, 10, until) };

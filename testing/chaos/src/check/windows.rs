@@ -43,9 +43,21 @@ impl Windows {
     ///
     /// A lease that the store has lost cannot be renewed, so its guard is valid for at most `ttl`.
     pub(super) fn covers(&self, effect: Effect, from: Time, to: Time, ttl: Duration) -> bool {
-        self.effects.iter().any(|&(worst, start, end)| {
+        self.starts_of_covering(effect, from, to, ttl).next().is_some()
+    }
+
+    /// Returns the start of each window that [covers](Self::covers) `from..to`.
+    fn starts_of_covering(
+        &self,
+        effect: Effect,
+        from: Time,
+        to: Time,
+        ttl: Duration,
+    ) -> impl Iterator<Item = Time> {
+        let covering = self.effects.iter().filter(move |&&(worst, start, end)| {
             worst >= effect && start <= from && to <= end + ttl + self.stalled(end, end + ttl)
-        })
+        });
+        covering.map(|&(_, start, _)| start)
     }
 
     /// Returns `true` if `hold` can have outlived its lease during all of `from..to`.
@@ -54,7 +66,13 @@ impl Windows {
             let stalled = self.stalled(from.saturating_sub(MAX_TTL), hold.until + LATE_KILL);
             !stalled.is_zero() && hold.until <= from + stalled + LATE_KILL
         };
-        self.covers(Effect::Overlap, from, to, hold.grant.ttl)
+        let ttl = hold.grant.ttl;
+        let may_have_lost_a_renewal = self
+            .starts_of_covering(Effect::LostRenewal, from, to, ttl)
+            .any(|start| hold.leased_at <= start);
+
+        self.covers(Effect::Overlap, from, to, ttl)
+            || may_have_lost_a_renewal
             || hold.grant.is_command() && !hold.ended && killed_late()
     }
 

@@ -78,6 +78,12 @@ impl Run<'_> {
                     execute(server, "FLUSHALL");
                 }
             }),
+            Fault::CrashFailover if self.effect(fault) == Effect::LostRenewal => {
+                let crash_at = now() + self.random.millis(150..200);
+                let (primary, replica) = servers.stall_replica();
+                self.window(fault, |_| servers.crash_at(crash_at, primary, replica));
+                primary.restart();
+            }
             Fault::CrashFailover => self.window(fault, |_| servers.crash_failover()).restart(),
             Fault::PauseFailover => self.window(fault, |_| servers.pause_failover()),
             Fault::SplitBrain => wait_for("a repeated fencing token", || self.split_brain()),

@@ -7,7 +7,7 @@ use fencelock_testkit::{RedisServer, preload::Isolation};
 use super::{Servers, execute, reports};
 use crate::{
     target::HOT,
-    time::{ms, now, wait_for},
+    time::{Time, ms, now, wait_for},
 };
 
 impl Servers {
@@ -66,7 +66,30 @@ impl Servers {
         });
     }
 
-    /// Kills the primary after it has made grants that its replica lacks, and returns it.
+    /// Stops the replica behind a write that fills the sockets' buffers. It stays online, but every
+    /// later write remains on the primary. Returns the primary and the replica.
+    pub(crate) fn stall_replica(&self) -> (&RedisServer, &RedisServer) {
+        const MORE_THAN_THE_BUFFERS: usize = 16_000_000;
+
+        let (primary, replica) = self.replicated();
+        let key = format!("{{{HOT}}}:bulk");
+        let value = "x".repeat(MORE_THAN_THE_BUFFERS);
+
+        replica.freeze();
+        primary.cli(&["SET", &key, &value]);
+        (primary, replica)
+    }
+
+    /// Follows `stall_replica`. Kills the primary at `crash_at`, and awaits the failover.
+    pub(crate) fn crash_at(&self, crash_at: Time, primary: &RedisServer, replica: &RedisServer) {
+        sleep(crash_at.saturating_sub(now()));
+
+        primary.kill();
+        replica.resume();
+        self.await_automatic_failover(primary, replica);
+    }
+
+    /// Kills the primary after it has dropped its replica, and returns it.
     pub(crate) fn crash_failover(&self) -> &RedisServer {
         let (primary, replica) = self.replicated();
         execute(replica, "CONFIG SET masteruser nobody masterauth wrong");
