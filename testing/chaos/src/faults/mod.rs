@@ -79,6 +79,7 @@ impl Run<'_> {
                 }
             }),
             Fault::CrashFailover if self.effect(fault) == Effect::LostRenewal => {
+                servers.await_known_replica();
                 let crash_at = now() + self.random.millis(150..200);
                 let (primary, replica) = servers.stall_replica();
                 self.window(fault, |_| servers.crash_at(crash_at, primary, replica));

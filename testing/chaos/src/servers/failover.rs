@@ -66,17 +66,29 @@ impl Servers {
         });
     }
 
+    /// Waits until every client knows that the replica is online.
+    pub(crate) fn await_known_replica(&self) {
+        let (primary, _) = self.replicated();
+        // A replica is online once it has acknowledged a write.
+        wait_for("an online replica", || {
+            reports(primary, "state=online") && !reports(primary, ",offset=0,")
+        });
+
+        // A client relies on its last count of replicas for up to four seconds.
+        sleep(ms(4000));
+    }
+
     /// Stops the replica behind a write that fills the sockets' buffers. It stays online, but every
     /// later write remains on the primary. Returns the primary and the replica.
     pub(crate) fn stall_replica(&self) -> (&RedisServer, &RedisServer) {
         const MORE_THAN_THE_BUFFERS: usize = 16_000_000;
 
         let (primary, replica) = self.replicated();
-        let key = format!("{{{HOT}}}:bulk");
+        let key = format!("{HOT}:bulk");
         let value = "x".repeat(MORE_THAN_THE_BUFFERS);
 
         replica.freeze();
-        primary.cli(&["SET", &key, &value]);
+        primary.try_cli(&["SET", &key, &value]).expect("the primary has the hot slot");
         (primary, replica)
     }
 
