@@ -56,10 +56,7 @@ pub struct Capabilities {
     /// [`Store::if_held`](crate::Store::if_held) is supported.
     pub conditional: bool,
     /// The time that a request needs for replicas or disks to acknowledge its grant, if the store
-    /// is configured to require them.
-    ///
-    /// If this is zero, clients treat [`NotAcknowledged`](crate::StoreErrorKind::NotAcknowledged) as an
-    /// outage that ends by itself.
+    /// is configured to wait for them.
     pub acknowledgement: Duration,
 }
 

@@ -41,7 +41,8 @@ pub type StoreResult<A> = Result<Reply<A>, StoreError>;
 ///    will be.
 /// 5. **`by` bounds the call.** Connecting, queueing, sending and waiting all fail at that moment
 ///    on [`clock`](Store::clock). A store never retries a request that may have been executed,
-///    unless rule 3 makes that safe.
+///    unless rule 3 makes that safe. Only a grant that has been made in time may be reported later,
+///    if it must first reach the store's replicas.
 /// 6. **Requests stay in order.** Within a runtime, they reach the store in the order in which
 ///    their futures were first polled, unless the connection breaks. An
 ///    [`unordered`](fencelock_core::AcquireRequest::unordered) acquire, or a release that finds

@@ -189,7 +189,8 @@ fn a_replica_and_its_lag_are_found() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     assert_finds(&Fixture::at(&replica.url()), "fail", "role", "a replica");
-    assert_finds(&Fixture::at(&primary.url()), "warn", "acknowledgement", "failover");
+    let opted_out = Fixture::at(&format!("{}?replicas=0", primary.url()));
+    assert_finds(&opted_out, "warn", "acknowledgement", "failover");
     replica.freeze();
     assert_finds(&Fixture::at(&primary.url()), "warn", "replication", "lag");
 }

@@ -3,9 +3,9 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use fencelock_testkit::{Proxy, Replicated};
+use fencelock_testkit::{Proxy, Replicated, eventually};
 
-use crate::support::{Fixture, PATIENT, finish};
+use crate::support::{Fixture, LIMIT, PATIENT, finish};
 
 /// Starts a primary whose replica is online.
 fn pair() -> Replicated {
@@ -57,7 +57,36 @@ fn new_cron_job_gets_its_lock_on_a_distant_primary() {
     proxy.delay_requests(Duration::from_millis(150));
     proxy.delay_replies(Duration::from_millis(150));
 
-    let ended = Fixture::at(&proxy.url()).run(["run", "job", "--cron", "--", "echo", "ran"]);
+    let monitor = servers.primary().monitor();
+    let fixture = Fixture::at(&proxy.url());
+
+    let ended = fixture.run(["run", "job", "--cron", "--", "echo", "ran"]);
 
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "ran\n"), "{ended:?}");
+    let confirmations = monitor.take().iter().filter(|seen| seen.name() == "WAIT").count();
+    assert_eq!(confirmations, 1);
+}
+
+#[test]
+fn run_keeps_its_wait_limit_if_the_replica_falls_silent_after_the_hand_off() {
+    let servers = pair();
+    let replica = servers.replicas()[0];
+    let proxy = Proxy::start(servers.primary());
+    let holder = Fixture::at(&format!("{}?replicas=0", servers.primary().url()));
+    let token = holder.acquire(&["job", "--ttl=1h"]);
+    let fixture = Fixture::at(&format!("{}?{PATIENT}", proxy.url()));
+    let mut waiter = fixture.start(["run", "job", "--wait=6s", "--", "echo", "ran"]);
+    eventually(LIMIT, "the waiter has queued", || {
+        holder.run(["show", "job", "--json"]).objects()[0]["queue"] == 1
+    });
+
+    proxy.target_commands(&["WAIT"]);
+    proxy.hold_replies();
+    holder.run(["release", "job", "--token", &token]);
+    proxy.wait_for_held_replies(1);
+    replica.freeze();
+    proxy.release_replies();
+
+    let ended = finish(&mut waiter);
+    assert_eq!((ended.code, ended.stdout.as_str()), (69, ""), "{ended:?}");
 }

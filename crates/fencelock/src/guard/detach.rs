@@ -233,8 +233,9 @@ impl<'a> Exchange<'a> {
     }
 
     /// Sends the exchange, and resends it while the outcome is unknown.
-    async fn run(&mut self, limit: Moment) -> Result<(Grant, Moment), Failure> {
+    async fn run(&mut self, mut limit: Moment) -> Result<(Grant, Moment), Failure> {
         let context = self.context;
+        let lease_end = context.clock.now().saturating_add(self.request.ttl.into());
         let mut failures = Failures::default();
         loop {
             self.request.deadline = self.in_flight.add(context, limit);
@@ -253,6 +254,11 @@ impl<'a> Exchange<'a> {
                 }
                 Err(error) => error,
             };
+
+            // The old token is gone, so giving up would lose the lock to a silent replica.
+            if error.is_replica_silent() {
+                limit = context.timeouts().single(lease_end);
+            }
 
             let should_repeat = error.is_transient() && error.outcome() == Outcome::Unknown;
             if should_repeat && let Some(retry_at) = failures.retry_at(context.clock.now(), limit) {

@@ -31,17 +31,16 @@ impl Contact {
     /// Returns what a failed request shows.
     pub(crate) fn of_failure(error: &StoreError) -> Self {
         let is_denied = error.kind() == StoreErrorKind::Denied;
-        let is_full = error.kind() == StoreErrorKind::Full;
-        // Only a primary makes the write that then lacks its acknowledgement.
-        let has_written = error.kind() == StoreErrorKind::NotAcknowledged;
+        let is_rejected =
+            matches!(error.kind(), StoreErrorKind::Full | StoreErrorKind::NotAcknowledged);
 
         // A cluster marks every failure as partial, including a refusal.
-        let is_turned_away = error.is_refusal() || is_full;
-        if is_denied || has_written || (error.is_partial() && is_turned_away) {
+        let is_turned_away = error.is_refusal() || is_rejected;
+        if is_denied || error.is_replica_silent() || (error.is_partial() && is_turned_away) {
             Self::Reached
         } else if error.is_partial() {
             Self::Busy
-        } else if error.is_reachable() || is_full {
+        } else if error.is_reachable() || is_rejected {
             Self::Answered
         } else {
             Self::None

@@ -4,7 +4,7 @@ use fencelock_store::doctor::Check;
 
 use super::{
     Setup, access,
-    durability::{disk_acknowledgement, guard_form, lags},
+    durability::{MAX_LAG_SECONDS, disk_acknowledgement, guard_form, lags},
     server::Server,
 };
 use crate::{config::url::Acknowledge, connection::restart_guard::Form};
@@ -33,11 +33,21 @@ async fn of_online_replicas(setup: &Setup<'_>, server: &Server) -> Check {
         return check;
     };
 
+    let lags = lags(server).unwrap_or_default();
+    let silent = lags.iter().filter(|lag| **lag > MAX_LAG_SECONDS).count();
+
     if online == 0 {
         Check::ok(NAME, "no replica is online, so the primary grants alone")
     } else if access::lacks(server, "wait", &setup.scratch_key()).await {
         let fix = "enable the WAIT command, or use fencing tokens";
         Check::warn(NAME, format!("the server lacks WAIT, {RISK}"), fix)
+    } else if silent >= usize::from(online) {
+        let drop = server.advice.command("CLIENT KILL TYPE replica");
+        let fix = format!("repair a replica, or let the primary grant alone with {drop}");
+        Check::fail(NAME, "new grants fail, because no replica answers", fix)
+    } else if silent > 0 {
+        let detail = "each grant waits for its timeout, because a replica does not answer";
+        Check::warn(NAME, detail, "repair or stop that replica")
     } else {
         Check::ok(NAME, format!("grants wait for every online replica ({online} now)"))
     }

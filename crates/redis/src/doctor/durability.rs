@@ -6,7 +6,7 @@ use super::{Setup, server::Server};
 use crate::{config::url::Acknowledge, connection::restart_guard::Form};
 
 /// Healthy replicas report once a second, and the server rounds to seconds.
-const MAX_LAG_SECONDS: u64 = 3;
+pub(super) const MAX_LAG_SECONDS: u64 = 3;
 
 const PERSISTENCE: &str = "persistence";
 

@@ -1,7 +1,8 @@
 //! Adds acknowledgement to the operations that grant, extend or confirm a lease, or change a limit.
 //!
-//! The default level covers only the operations that are part of a grant. Releases are not acknowledged. A release lost in a failover leaves the lock held until it
-//! expires, which does not violate mutual exclusion.
+//! The default level covers only the operations that are part of a grant. No level covers a release:
+//! one that a failover loses leaves the lock held until it expires, which does not violate mutual
+//! exclusion.
 //!
 //! A grant that is not acknowledged is withdrawn with a release. While that release may still
 //! arrive, no lease that it could free is granted or renewed (rule 13 of the store contract).
@@ -67,6 +68,7 @@ impl<'a> Acknowledged<'a> {
         if let Acquired::Granted(grant) = &reply.answer
             && self.must_confirm(Change::Grant, &reply)
         {
+            let by = self.with_grace(&reply, sent, by);
             // Boxed, so that a lone server's grants do not pay for the size of this future.
             Box::pin(self.confirm_grant(request, grant, &reply, sent, by)).await?;
         }
@@ -159,7 +161,11 @@ impl<'a> Acknowledged<'a> {
             Err(_) => (Outcome::Unknown, "the lock may or may not have been released"),
         };
         let message = format!("{error}; {what}");
-        StoreError::new(error.kind(), outcome, message).with_source_of(error)
+        let mut withdrawn = StoreError::new(error.kind(), outcome, message);
+        if error.is_replica_silent() {
+            withdrawn = withdrawn.replica_silent();
+        }
+        withdrawn.with_source_of(error)
     }
 
     /// Returns `true` if an earlier withdrawal may still arrive and free this lease.
@@ -248,8 +254,10 @@ impl<'a> Acknowledged<'a> {
         request: &ExchangeRequest,
         by: Moment,
     ) -> StoreResult<Exchanged> {
+        let sent = self.executor.clock.now();
         let reply = self.dialect.exchange_token(self.executor, request, by).await?;
         if matches!(reply.answer, Exchanged::Granted(_)) {
+            let by = self.with_grace(&reply, sent, by);
             let name = request.names.first();
             self.confirm(Change::Grant, name, Key::Required, &reply, by).await.map_err(unknown)?;
         }
@@ -327,6 +335,17 @@ impl<'a> Acknowledged<'a> {
             self.confirm(Change::Other, &request.name, Key::Optional, &reply, by).await?;
         }
         Ok(reply)
+    }
+
+    /// Returns the deadline for confirming a grant that was requested at `sent`.
+    fn with_grace<A>(&self, reply: &Reply<A>, sent: Moment, by: Moment) -> Moment {
+        let now = self.executor.clock.now();
+        let round_trip = now.saturating_since(sent);
+
+        let levels = self.store.acknowledgements.iter();
+        let awaited = levels.filter(|level| level.covers(Change::Grant, reply));
+        let grace = awaited.map(|level| level.grace(round_trip)).max().unwrap_or_default();
+        if grace.is_zero() { by } else { by.max(now.saturating_add(grace)) }
     }
 
     fn must_confirm<A>(&self, change: Change, reply: &Reply<A>) -> bool {

@@ -55,6 +55,22 @@ fn default_url_is_sound_unless_grants_cannot_wait_for_the_replica() {
 }
 
 #[test]
+fn silent_replica_warns_beside_another_and_fails_alone() {
+    let service = Replicated::without_sentinels(2);
+    let [primary, first, second] = service.servers() else { panic!("three servers") };
+    redis(primary, "SET first write");
+    primary.await_replication(2);
+    let fixture = at(&primary.url());
+
+    first.freeze();
+    assert_finds(&fixture, "warn", "acknowledgement", "waits for its timeout");
+
+    second.freeze();
+    let fix = assert_finds(&fixture, "fail", "acknowledgement", "no replica answers");
+    assert!(fix.contains("CLIENT KILL TYPE replica"), "{fix}");
+}
+
+#[test]
 fn a_primary_without_masterauth_is_found_and_fixed() {
     let service = service(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };

@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
+use fencelock_core::Moment;
 use fencelock_store::StoreError;
 
 use crate::{
     acquire::wait_state::WaitState,
     guard::Guard,
-    types::{Error, ErrorKind, Renew},
+    types::{Error, Renew},
 };
 
 /// A grant that may have less than the TTL left.
@@ -20,18 +21,21 @@ pub(super) struct Claim {
     term: Duration,
     /// How much of that was left when the store reported the grant.
     reported: Duration,
+    /// When the claim's validity ends. The keeper's renewals do not move this, because they need not
+    /// reach the store's replicas.
+    deadline: Moment,
 }
 
 impl Claim {
     /// Wraps a lease of `term` that the store announced at once, in a wakeup or a reply.
-    pub(super) const fn new(guard: Guard, term: Duration) -> Self {
-        Self { guard, term, reported: term }
+    pub(super) fn new(guard: Guard, term: Duration) -> Self {
+        Self { deadline: guard.deadline(), guard, term, reported: term }
     }
 
     /// Wraps a lease that a later request found. Its `term` is known only if the call asked to queue.
     pub(super) fn found(guard: Guard, term: Option<Duration>) -> Self {
         let reported = guard.cell().remaining_at_grant();
-        Self { guard, term: term.unwrap_or(reported), reported }
+        Self { deadline: guard.deadline(), guard, term: term.unwrap_or(reported), reported }
     }
 
     /// Renews the lease for the full TTL if that cannot be left to the keeper.
@@ -54,11 +58,7 @@ impl Claim {
 
         // The client's turn is for the work of its tasks, so the extension must not use it up.
         self.guard.cell().local.begin_turn(context.clock.now());
-
-        // The keeper may have succeeded meanwhile, but its renewals need not reach the replicas.
-        let is_unconfirmed =
-            renewed.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotAcknowledged);
-        if is_unconfirmed || self.needs_extension(wait) { renewed } else { Ok(()) }
+        renewed
     }
 
     fn needs_extension(&self, wait: &WaitState<'_>) -> bool {
@@ -74,7 +74,7 @@ impl Claim {
         }
 
         // From its first moment, work must survive what it would survive just before any renewal.
-        let left = self.guard.validity_left();
+        let left = self.deadline.saturating_since(wait.context.clock.now());
         let is_short = self.term < ttl && left < ttl / 3 * 2;
         if is_short && !options.caller_extends_claim {
             return true;

@@ -19,8 +19,8 @@ pub(crate) struct WaitFailures {
     /// The attempts that were too late or unacknowledged. Each can cost the queue position.
     missed_turns: u32,
     pub(crate) unacknowledged: Unacknowledged,
-    /// The failure of the last grant that the online replicas did not confirm.
-    pub(super) withdrawn_grant: Option<Error>,
+    /// The failure of the last grant that the online replicas did not confirm, and its time.
+    pub(super) withdrawn_grant: Option<(Error, Moment)>,
 }
 
 impl WaitFailures {

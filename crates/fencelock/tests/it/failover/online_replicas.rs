@@ -8,8 +8,8 @@ use redis::Value;
 use tokio::{task::JoinHandle, time::sleep};
 
 use crate::support::{
-    LONG_TIMEOUT, failure_of, is_free, millis, secs, take, tolerant_builder, until_async, waiting,
-    within,
+    LONG_TIMEOUT, failure_of, is_free, millis, secs, take, tolerant_builder, until, until_async,
+    waiting, within,
 };
 
 const LAG: Duration = millis(200);
@@ -106,7 +106,7 @@ async fn grant_waits_for_a_lagging_replica_beside_a_prompt_one_that_cannot_be_pr
     let prompt = Replica::join(&primary, 2);
     prompt.server.cli(&["CONFIG", "SET", "replica-priority", "0"]);
     lagging.link.delay_replies(LAG);
-    let client = client(primary.url());
+    let (client, patient) = (client(primary.url()), client(patient(&primary)));
 
     // The first grant is confirmed on its own connection, and the others on a separate one.
     for name in ["first", "second", "third"] {
@@ -117,29 +117,24 @@ async fn grant_waits_for_a_lagging_replica_beside_a_prompt_one_that_cannot_be_pr
         let has_grant = lagging.has_same(&primary, &format!("fencelock:{name}"));
         assert!(has_grant || has_timed_out, "{name}");
     }
+
+    // A busy machine can exceed the default timeout, but not this client's.
+    let _guard = take(job(&patient)).await;
+    assert!(lagging.has_same(&primary, KEY));
 }
 
 #[tokio::test]
-async fn short_wait_does_not_excuse_a_replica() {
-    let (primary, lagging) = pair();
-    let _prompt = Replica::join(&primary, 2);
-    let client = client(patient(&primary));
-    take(job(&client)).await.release().await;
-    lagging.silence();
-
-    let result = job(&client).wait(secs(2)).lock().await;
-
-    assert_unconfirmed(&result.unwrap_err());
-}
-
-#[tokio::test]
-async fn silent_replica_beside_a_working_one_only_delays_a_grant() {
+async fn silent_replica_beside_a_working_one_delays_even_a_short_wait() {
     let (primary, silent) = pair();
     let working = Replica::join(&primary, 2);
+    let client = client(format!("{}?acknowledge_within=4s", primary.url()));
+    take(job(&client)).await.release().await;
     silent.silence();
 
-    let _guard = within(job(&client(primary.url())).lock()).await.unwrap();
+    let start = Instant::now();
+    let _guard = job(&client).wait(secs(2)).lock().await.unwrap();
 
+    assert!(start.elapsed() >= secs(4));
     assert!(working.has_same(&primary, KEY));
 }
 
@@ -205,6 +200,47 @@ async fn hand_off_and_the_extension_of_its_claim_are_on_the_replica() {
         assert!(replica.has_same(&primary, KEY), "{claim:?}");
         guard.release().await;
     }
+}
+
+#[tokio::test]
+async fn renewal_by_the_keeper_does_not_stand_for_the_extension_of_a_claim() {
+    let (primary, replica) = pair();
+    let proxy = Proxy::start(&primary);
+    let holder = client(format!("{}?replicas=0", primary.url()));
+    let waiter = client(proxy.url());
+    let held = take(job(&holder)).await;
+    let waiting_call = start_waiting(job(&waiter).claim(secs(30)));
+    until_async("the waiter has queued", async || waiting(&holder, "job").await == 1).await;
+
+    // The replica confirms the claim, and falls silent before the waiter hears of that.
+    proxy.target_commands(&["WAIT"]);
+    proxy.hold_replies();
+    held.release().await;
+    until("the claim is confirmed", || proxy.held_replies() > 0).await;
+    replica.silence();
+    proxy.release_replies();
+
+    sleep(secs(3)).await;
+    assert!(!waiting_call.is_finished());
+
+    replica.link.release_replies();
+    let _guard = within(waiting_call).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn adoption_outlasts_a_silent_replica() {
+    let (primary, replica) = pair();
+    let ticket = take(job(&client(patient(&primary)))).await.detach().await.unwrap();
+    let adopter = Client::builder(primary.url()).request_timeout(secs(2)).build().unwrap();
+    replica.silence();
+
+    let adoption = tokio::spawn(async move { adopter.adopt(ticket).await });
+    sleep(secs(4)).await;
+    assert!(!adoption.is_finished());
+
+    replica.link.release_replies();
+    let guard = within(adoption).await.unwrap().unwrap();
+    assert!(guard.is_owned().await.unwrap());
 }
 
 #[tokio::test]

@@ -73,8 +73,8 @@ impl AckSettings {
     /// probably down. The whole request has one second.
     const STRICT_TIMEOUT: Duration = Duration::from_millis(100);
 
-    /// Nobody chose the default level for a known network, so it gets the most that lets two rounds
-    /// fit in a request.
+    /// Nobody chose the default level for a known network, so it allows for a replica in another
+    /// region.
     const ONLINE_TIMEOUT: Duration = Duration::from_millis(400);
 
     /// A shorter timeout would round to 0, which makes `WAIT` block forever.

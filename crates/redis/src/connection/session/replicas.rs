@@ -160,19 +160,29 @@ pub(crate) fn count_online(info: &Value) -> Option<u8> {
         return None;
     }
 
-    let online = text.lines().filter(|line| is_online(line)).count();
+    // Until the primary's first write, every replica has the offset 0.
+    let has_written = !text.lines().any(|line| line == "master_repl_offset:0");
+    let followers: Vec<&str> = text.lines().filter(|line| is_online(line, has_written)).collect();
+
+    // A tool that copies the data, or a managed service's proxy, reports the port 0 and cannot be
+    // promoted. Beside a real replica it still counts, because `WAIT` accepts its answer.
+    let has_replica = followers.iter().any(|line| field(line, "port=") != Some("0"));
+    let online = if has_replica { followers.len() } else { 0 };
     Some(u8::try_from(online).unwrap_or(u8::MAX))
 }
 
-/// Returns whether a line of `INFO replication` describes a replica that a failover could promote.
+/// Returns whether a line of `INFO replication` describes a replica that answers `WAIT`.
 ///
-/// A replica that is still loading its copy has the offset 0. A tool that copies the data, or a
-/// managed service's proxy, reports the port 0.
-fn is_online(line: &str) -> bool {
-    let field = |name: &str| line.split(',').find_map(|field| field.strip_prefix(name));
-    let is_nonzero = |name: &str| field(name).is_some_and(|value| value != "0");
+/// One that is still loading its copy is already listed as online, but has the offset 0.
+fn is_online(line: &str, has_written: bool) -> bool {
+    let Some(offset) = field(line, "offset=") else { return false };
+    let is_loading = has_written && offset == "0";
 
-    field("state=") == Some("online") && is_nonzero("offset=") && is_nonzero("port=")
+    field(line, "state=") == Some("online") && !is_loading
+}
+
+fn field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+    line.split(',').find_map(|field| field.strip_prefix(name))
 }
 
 #[cfg(test)]
@@ -197,6 +207,22 @@ mod tests {
 
             assert_eq!(count(&info), Some(online), "{replica}");
         }
+    }
+
+    #[test]
+    fn replica_of_a_primary_without_writes_is_counted() {
+        let replica = "slave0:ip=a,port=6380,state=online,offset=0,lag=0";
+
+        assert_eq!(count(&format!("role:master\n{replica}\nmaster_repl_offset:0\n")), Some(1));
+        assert_eq!(count(&format!("role:master\n{replica}\nmaster_repl_offset:9\n")), Some(0));
+    }
+
+    #[test]
+    fn copying_tool_does_not_answer_for_a_replica() {
+        let replica = "slave0:ip=a,port=6380,state=online,offset=14,lag=0";
+        let tool = "slave1:ip=b,port=0,state=online,offset=14,lag=0";
+
+        assert_eq!(count(&format!("role:master\n{replica}\n{tool}\n")), Some(2));
     }
 
     #[test]

@@ -9,6 +9,10 @@ use crate::{config::url::Acknowledge, connection::ServerInfo};
 
 pub(super) const RECONNECTED: &str = "the connection was lost after the write";
 
+/// Follows the advice to keep the replicas running, at the default level.
+pub(super) const DEFAULT_ADVICE: &str = ", or raise acknowledge_within in the URL for a distant \
+    one; replicas=0 waits for none, but lets a failover give two holders";
+
 impl Rounds {
     /// Explains a failed acknowledgement request.
     pub(super) fn failed(&self, within: Duration, error: StoreError) -> StoreError {
@@ -16,9 +20,10 @@ impl Rounds {
         match error.kind() {
             StoreErrorKind::Denied if is_default && !error.is_login_rejected() => {
                 let message = format!(
-                    "{error}; a grant must be confirmed on the server's replicas, which needs \
-                     +wait +pexpiretime +pexpireat; if two holders after a failover only waste \
-                     work, add replicas=0 to the URL instead"
+                    "{} has a replica, but does not let this user check that a lock has reached it; \
+                     allow +wait +pexpiretime +pexpireat; if two holders after a failover only \
+                     waste work, add replicas=0 to the URL instead",
+                    self.connections.at()
                 );
                 StoreError::new(StoreErrorKind::Denied, Outcome::NotDone, message)
                     .with_source_of(error)
@@ -59,6 +64,8 @@ impl Rounds {
             "{at} accepted a write, but it was not acknowledged by {level} within {within:?}: \
                  {description}"
         );
-        StoreError::new(StoreErrorKind::NotAcknowledged, Outcome::Unknown, message)
+        let error = StoreError::new(StoreErrorKind::NotAcknowledged, Outcome::Unknown, message);
+
+        if level == Acknowledge::OnlineReplicas { error.replica_silent() } else { error }
     }
 }

@@ -4,7 +4,7 @@
 //! acknowledgements arrive in time, the acquire releases the lock and fails. The connection is
 //! separate because `WAIT` blocks every later command: with a stopped replica, unrelated locks
 //! would be delayed by the whole timeout. Only a store's first grant accepts a brief delay, so that
-//! it need not wait for the separate connection to open.
+//! a process that locks once needs no second connection.
 //!
 //! `WAIT` covers only writes made by its own connection, so `confirm.lua` makes a write that
 //! changes nothing. Replication preserves order, so a replica that has this write also has the
@@ -51,9 +51,7 @@ use super::Executor;
 use crate::{
     config::url::Acknowledge,
     protocol::{
-        command::Command,
-        request::{Order, Request, Resend},
-        route::Route,
+        request::Request,
         script::{Script, script},
     },
     topology::Topology,
@@ -127,6 +125,9 @@ impl Acknowledgement {
     /// The longest timeout for which the first round may block the connection that made its grant.
     const BRIEF: Duration = Duration::from_millis(500);
 
+    /// A request that took longer has spent time on connecting or on a stall.
+    const SLOWEST_ROUND_TRIP: Duration = Duration::from_millis(500);
+
     pub(crate) fn new(
         level: Acknowledge,
         within: Duration,
@@ -159,7 +160,8 @@ impl Acknowledgement {
     /// Returns the time that a call needs for two whole rounds: the one in progress, and its own,
     /// which may use three quarters of the rest. That is 7/3 of the limit, rounded up.
     ///
-    /// The default level needs none, because it must not lengthen short waits on a lone server.
+    /// The default level needs none, because it must not lengthen short waits on a lone server. It
+    /// has a [`grace`](Self::grace) instead.
     pub(crate) fn time_needed(&self) -> Duration {
         if self.is_strict() { self.rounds.within.saturating_mul(5) / 2 } else { Duration::ZERO }
     }
@@ -176,6 +178,20 @@ impl Acknowledgement {
 
         let Some(replicated) = &reply.replicated else { return false };
         change == Change::Grant && !self.rounds.lacks_wait(&replicated.primary)
+    }
+
+    /// Returns how long the default level may take for a grant whose request took `round_trip`, even
+    /// beyond the caller's deadline. A shorter wait could not excuse a silent replica.
+    ///
+    /// That covers the round in progress and the grant's own, each of which the server's timer can
+    /// prolong, and the round trips to open the separate connection.
+    pub(crate) fn grace(&self, round_trip: Duration) -> Duration {
+        if self.is_strict() {
+            return Duration::ZERO;
+        }
+
+        let rounds = self.rounds.within.saturating_mul(3);
+        rounds.saturating_add(round_trip.min(Self::SLOWEST_ROUND_TRIP) * 6)
     }
 
     /// Waits for the grant of `name` to be acknowledged, reserving an eighth of the remaining time
@@ -232,8 +248,6 @@ impl Acknowledgement {
             return;
         }
 
-        let route = grant.write.route.clone();
-        rt::try_spawn(Arc::clone(&self.rounds).connect(route, clock.clone()));
         Box::pin(self.rounds.round(&executor.connections, vec![grant], clock)).await;
     }
 
@@ -262,27 +276,12 @@ impl Acknowledgement {
 }
 
 impl Rounds {
-    /// How long the separate connection may take to open ahead of its first round.
-    const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-
     fn awaits_disk(&self) -> bool {
         matches!(self.level, Acknowledge::Disk { .. })
     }
 
     fn lacks_wait(&self, server: &Incarnation) -> bool {
         self.without_wait.lock().ignore_poison().contains(server)
-    }
-
-    /// Opens the separate connection for `route`. Unlike `PING`, `HELLO` needs no permission.
-    async fn connect(self: Arc<Self>, route: Route, clock: Clock) {
-        let mut command = Command::new("HELLO");
-        command.arg("3");
-        let mut request = Request::command(command, Resend::Never, Order::Any);
-        request.route = route;
-
-        // If this fails, the next round connects again and reports the cause.
-        let by = clock.now().saturating_add(Self::CONNECT_WITHIN);
-        let _ = self.connections.send(&mut request, &clock, by).await;
     }
 
     async fn run(self: Arc<Self>, mut queue: mpsc::UnboundedReceiver<Pending>, clock: Clock) {

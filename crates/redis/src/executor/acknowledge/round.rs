@@ -12,7 +12,7 @@ use futures_util::future::{OptionFuture, join, join_all};
 
 use super::{
     Key, Pending, Rounds,
-    errors::RECONNECTED,
+    errors::{DEFAULT_ADVICE, RECONNECTED},
     wait::{Counted, check_disks, check_replicas, read_count},
 };
 use crate::{
@@ -180,13 +180,13 @@ impl<'a> Round<'a> {
         match self.rounds.level {
             Acknowledge::Disk { .. } => check_disks(count, replicas),
             Acknowledge::OnlineReplicas => {
-                // A short wait of the caller does not excuse a replica that would answer in time.
+                // A wait that was cut short does not excuse a replica that would answer in time.
                 let timeout = grant.granted_at.saturating_add(self.rounds.within);
                 let has_timed_out = counted.waited_until >= timeout;
                 if has_timed_out && read_count(count)? > 0 {
                     return Ok(());
                 }
-                check_replicas(count, replicas)
+                check_replicas(count, replicas).map_err(|why| format!("{why}{DEFAULT_ADVICE}"))
             }
             Acknowledge::None | Acknowledge::Replicas(_) => check_replicas(count, replicas),
         }

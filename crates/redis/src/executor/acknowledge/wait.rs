@@ -61,8 +61,8 @@ impl Round<'_> {
         Ok(Counted { limit, ..counted })
     }
 
-    /// Sends `WAIT`, and returns whether it reached `limit`. A refusal is no error, because the
-    /// documented ACL for `fsync=yes` does not require that command.
+    /// Sends `WAIT`, and returns whether it reached `limit`. A refusal is no error, because
+    /// `WAITAOF` alone gives the same guarantee.
     async fn is_lagging(&self, write: &Response, limit: Duration) -> bool {
         let refused_on = &self.rounds.wait_refused_on;
         if refused_on.load(Ordering::Relaxed) == write.connection {
