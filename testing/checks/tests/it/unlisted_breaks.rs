@@ -29,6 +29,7 @@ Failed in:
 Failed in:
   field name of struct Check, previously in file doctor.rs:1
   trait Store in file store.rs:1
+  Enum Attempt (0 -> 1 required generic types) in try_run.rs:1
   Client::connect, previously in file client.rs:1
   Client::adopt_renewing, previously in file client.rs:1
 ";
@@ -46,5 +47,5 @@ fn only_code_in_the_newest_upgrade_steps_excuses_a_break() {
     let output = command.output().expect("it runs");
 
     let unlisted = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(unlisted, "Check::name\nClient::adopt_renewing\nClient::connect\nStore\n");
+    assert_eq!(unlisted, "Attempt\nCheck::name\nClient::adopt_renewing\nClient::connect\nStore\n");
 }
