@@ -66,7 +66,7 @@ pub(super) fn refuse_unread_file() -> Result<(), Failure> {
         ("FENCELOCK_CONFIG", "pass that file with --config"),
         ("FENCELOCK_STORE_FILE", "put the URL in FENCELOCK_STORE"),
     ] {
-        if env::var_os(variable).is_some() {
+        if env::var_os(variable).is_some_and(|value| !value.is_empty()) {
             let message = format!(
                 "{variable} is not a setting, so this call would use the local default store; \
                  {remedy}, or unset the variable"

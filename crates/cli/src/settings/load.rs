@@ -47,7 +47,7 @@ impl Settings {
             } else if flags.stores().is_empty() {
                 inherited = parent.store_layer(Origin::Parent(Key::Store));
                 for layer in [&mut environment, &mut files.local, &mut files.global] {
-                    parent.remove_other_formats(layer)?;
+                    parent.remove_seen_formats(layer);
                 }
                 fallback = parent.format_layer([&flags, &environment, &files.local, &files.global]);
             }
@@ -71,6 +71,8 @@ impl Settings {
         settings.restore_passwords(&layers)?;
         if let Some(parent) = &parent {
             parent.complete(&mut settings);
+            parent.refuse_mixture(&settings, &layers[LOCAL_FILE])?;
+            parent.refuse_mixture(&settings, &layers[GLOBAL_FILE])?;
         }
 
         if is_cron && !settings.has_explicit_store() {
@@ -92,7 +94,8 @@ impl Settings {
         if is_cron || needs_store {
             settings.refuse_memory_store()?;
         }
-        if !settings.has_explicit_store() && matches!(settings.config, Config::Search) {
+        let is_default = !settings.has_explicit_store() && parent.is_none();
+        if is_default && matches!(settings.config, Config::Search) {
             environment::refuse_unread_file()?;
         }
         if needs_ttl && settings.ttl.is_none() {

@@ -4,8 +4,7 @@
 //! parent uses. The parent therefore also exports a [`Parent`] record.
 //!
 //! A call that inherits the store inherits the dialect and key prefix too, unless it has its own.
-//! A variable or file that the parent also read is not its own, because a flag may have overridden
-//! it. Nor is a file that describes another store.
+//! A variable or file that the parent also read is not its own, because a flag may have overridden it.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -147,20 +146,35 @@ impl Parent {
         layer
     }
 
-    /// Removes a dialect or key prefix that the parent has already taken into account, or that
-    /// belongs to another store.
-    pub(super) fn remove_other_formats(&self, layer: &mut Layer) -> Result<(), Failure> {
-        let inherited = stores_in(&self.store_layer(Origin::Parent(Key::Store)))?;
-        let has_other_store = match (stores_in(layer)?, inherited) {
-            (Some(own), Some(inherited)) => !same_store(&own.value, &inherited.value),
-            _ => false,
-        };
-
+    /// Removes a dialect or key prefix that the parent has already taken into account.
+    pub(super) fn remove_seen_formats(&self, layer: &mut Layer) {
         for key in FORMAT_KEYS {
             let setting = layer.get(key).map(describe);
-            let is_seen = setting.is_some_and(|setting| self.seen_formats.contains(&setting));
-            if is_seen || has_other_store {
+            if setting.is_some_and(|setting| self.seen_formats.contains(&setting)) {
                 layer.remove(key);
+            }
+        }
+    }
+
+    /// Fails if the call would combine the inherited store with the keys that `file` gives another.
+    pub(super) fn refuse_mixture(&self, settings: &Settings, file: &Layer) -> Result<(), Failure> {
+        let Some(inherited) = settings.inherited_store() else { return Ok(()) };
+        let Some(own) = stores_in(file)? else { return Ok(()) };
+        let has_parents_keys = settings.dialect_name() == self.dialect
+            && settings.custom_prefix() == self.key_prefix.as_deref();
+        if has_parents_keys || same_store(&own.value, inherited) {
+            return Ok(());
+        }
+
+        let dialect = settings.dialect.as_ref().map(|dialect| &dialect.origin);
+        let prefix = settings.key_prefix.as_ref().map(|prefix| &prefix.origin);
+        for setting in FORMAT_KEYS.into_iter().filter_map(|key| file.get(key)) {
+            if [dialect, prefix].contains(&Some(&setting.origin)) {
+                return Err(setting.origin.fail(
+                    "belongs to another store than the enclosing fencelock has exported; unset \
+                     FENCELOCK_STORE to use this file, or pass --no-config to use the enclosing \
+                     call's locks",
+                ));
             }
         }
         Ok(())

@@ -116,7 +116,7 @@ fn nested_call_takes_the_prefix_of_its_own_file_only_for_the_same_store() {
     let fixture = Fixture::on(&server);
     fixture.write("job.toml", "key-prefix = 'app:'");
 
-    for (database, code) in [(5, 75), (0, 0)] {
+    for (database, code) in [(5, 78), (0, 0)] {
         let store = server.url_with_db(database);
         fixture.write("fencelock.toml", &format!("store = '{store}'\nkey-prefix = 'local:'"));
 
