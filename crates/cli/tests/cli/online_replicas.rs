@@ -68,6 +68,19 @@ fn new_cron_job_gets_its_lock_on_a_distant_primary() {
 }
 
 #[test]
+fn new_cron_job_gets_its_lock_on_a_distant_primary_with_a_required_replica() {
+    let servers = pair();
+    let proxy = Proxy::start(servers.primary());
+    proxy.delay_requests(Duration::from_millis(200));
+    proxy.delay_replies(Duration::from_millis(200));
+    let fixture = Fixture::at(&format!("{}?replicas=1", proxy.url()));
+
+    let ended = fixture.run(["run", "job", "--cron", "--", "echo", "ran"]);
+
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, "ran\n"), "{ended:?}");
+}
+
+#[test]
 fn run_keeps_its_wait_limit_if_the_replica_falls_silent_after_the_hand_off() {
     let servers = pair();
     let replica = servers.replicas()[0];

@@ -4,7 +4,7 @@
 //! acknowledgements arrive in time, the acquire releases the lock and fails. The connection is
 //! separate because `WAIT` blocks every later command: with a stopped replica, unrelated locks
 //! would be delayed by the whole timeout. Only a store's first grant accepts a brief delay, so that
-//! a process that locks once needs no second connection.
+//! a process that locks once need not wait for a second connection.
 //!
 //! `WAIT` covers only writes made by its own connection, so `confirm.lua` makes a write that
 //! changes nothing. Replication preserves order, so a replica that has this write also has the
@@ -51,7 +51,8 @@ use super::Executor;
 use crate::{
     config::url::Acknowledge,
     protocol::{
-        request::Request,
+        command::Command,
+        request::{Order, Request, Resend},
         script::{Script, script},
     },
     topology::Topology,
@@ -248,6 +249,10 @@ impl Acknowledgement {
             return;
         }
 
+        // Without a grace, a distant server's next grant would have no time to open the connection.
+        if self.is_strict() {
+            rt::try_spawn(Arc::clone(&self.rounds).connect(clock.clone()));
+        }
         Box::pin(self.rounds.round(&executor.connections, vec![grant], clock)).await;
     }
 
@@ -276,12 +281,26 @@ impl Acknowledgement {
 }
 
 impl Rounds {
+    /// How long the separate connection may take to open ahead of its first round.
+    const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+
     fn awaits_disk(&self) -> bool {
         matches!(self.level, Acknowledge::Disk { .. })
     }
 
     fn lacks_wait(&self, server: &Incarnation) -> bool {
         self.without_wait.lock().ignore_poison().contains(server)
+    }
+
+    /// Opens the separate connection. Unlike `PING`, `HELLO` needs no permission.
+    async fn connect(self: Arc<Self>, clock: Clock) {
+        let mut command = Command::new("HELLO");
+        command.arg("3");
+        let mut request = Request::command(command, Resend::Never, Order::Any);
+
+        // If this fails, the next round connects again and reports the cause.
+        let by = clock.now().saturating_add(Self::CONNECT_WITHIN);
+        let _ = self.connections.send(&mut request, &clock, by).await;
     }
 
     async fn run(self: Arc<Self>, mut queue: mpsc::UnboundedReceiver<Pending>, clock: Clock) {
