@@ -77,6 +77,7 @@ MINIMAL_FENCED = rust("Minimal fenced script", "minimal-fenced")
 MINIMAL_QUEUE = rust("Minimal queue script", "minimal-queue")
 
 REDISSON_PERMIT = Library("Redisson", [*JAVA, "Worker", "permit"], warm_up_seconds=3)
+REPLICATED_REDISSON = Library("Redisson", [*JAVA, "Worker", "replicated"], warm_up_seconds=8)
 REDIS_SEMAPHORE = Library(
     "redis-semaphore", [*NODE, f"{ROOT}/bench/workers/worker.js", "permit"], warm_up_seconds=1
 )

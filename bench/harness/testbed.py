@@ -95,6 +95,20 @@ class Testbed(ExitStack):
             raise RuntimeError(f"{redis_program()} did not start:\n{log.read_text()}")
         return Store(f"redis://127.0.0.1:{port}", server.pid)
 
+    def replicated(self, delay: float) -> Store:
+        """Starts a primary whose replica is online, and `delay` seconds away in each direction."""
+        store = self.redis()
+        route = self.relay(store, delay) if delay else store
+        primary = self.connect(store)
+        self.connect(self.redis()).replicaof("127.0.0.1", route.url.rpartition(":")[2])
+
+        def has_confirmed() -> bool:
+            primary.set("ready", "")
+            return primary.wait(1, 200) == 1
+
+        wait_until(has_confirmed)
+        return store
+
     def postgres(self, flush_delay_us: int) -> Store:
         """Starts a server with default durability. Its data is in /var/tmp, which is on a disk."""
         data = self.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp"))

@@ -11,6 +11,7 @@ import org.redisson.Redisson;
 import org.redisson.api.RLock;
 import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
+import org.redisson.config.ReadMode;
 
 /** The benchmark worker for Redisson: {@code Worker KIND URL}. See bench/README.md for the protocol. */
 public final class Worker {
@@ -35,7 +36,12 @@ public final class Worker {
 
     private static void serve(String kind, String url) throws Exception {
         var config = new Config();
-        config.useSingleServer().setAddress(url);
+        if (kind.equals("replicated")) {
+            // Redisson waits for replicas with every configuration except that of a single server.
+            config.useMasterSlaveServers().setMasterAddress(url).setReadMode(ReadMode.MASTER);
+        } else {
+            config.useSingleServer().setAddress(url);
+        }
         var client = Redisson.create(config);
         var threads = Executors.newCachedThreadPool();
         var input = new Scanner(System.in);
@@ -149,7 +155,7 @@ public final class Worker {
 
     private static RLock getLock(RedissonClient client, String kind, String name) {
         return switch (kind) {
-            case "lock" -> client.getLock(name);
+            case "lock", "replicated" -> client.getLock(name);
             case "mutex" -> client.getFencedLock(name);
             case "reader" -> client.getReadWriteLock(name).readLock();
             default -> throw new IllegalArgumentException("unknown kind of lock: " + kind);

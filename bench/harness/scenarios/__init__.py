@@ -50,6 +50,7 @@ SCENARIOS = {
     "python": Scenario(python.python, ["python"]),
     "command": Scenario(costs.command, ["cli"]),
     "renewals": Scenario(costs.renewals, ["rust"]),
+    "replicated": Scenario(uncontended.replicated, ["rust", "java"]),
     "acknowledged": Scenario(costs.acknowledged, ["rust"]),
     "split-votes": Scenario(split_votes.split_votes, ["cli", "python"], limit_seconds=480),
 }

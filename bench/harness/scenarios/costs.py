@@ -9,7 +9,7 @@ from ..measure import CYCLES, Sample, interleave
 from ..page import Section
 from ..programs import CLI, FENCELOCK, PERMIT, PLAIN, READER
 from ..tables import add_ratio, column, headline, markdown, number, summary, table
-from ..testbed import Store, Testbed, Worker, wait_until
+from ..testbed import Testbed, Worker
 
 DURATION = "Duration, ms"
 RENEWAL_INTERVAL_SECONDS = 10
@@ -76,14 +76,14 @@ def renewals(testbed: Testbed) -> Section:
 
 
 def acknowledged(testbed: Testbed) -> Section:
-    primary = replicated(testbed)
-    store = primary._replace(url=f"{primary.url}?replicas=1")
+    store = testbed.replicated(REPLICA_DELAY_SECONDS)
+    unacknowledged = store._replace(url=f"{store.url}?replicas=0")
     groups = {
         "Mutex": testbed.start(FENCELOCK, store),
         "Mutex, plain": testbed.start(PLAIN, store),
         READER.label: testbed.start(READER, store),
         PERMIT.label: testbed.start(PERMIT, store),
-        "Mutex, unacknowledged": testbed.start(FENCELOCK, primary),
+        "Mutex, unacknowledged": testbed.start(FENCELOCK, unacknowledged),
     }
     for group in groups.values():
         group.workers[0].call("pace", ACQUIRES_PER_SECOND, 100)
@@ -98,20 +98,6 @@ def acknowledged(testbed: Testbed) -> Section:
         for label, samples in interleave(testbed, cases, rounds=3).items()
     )
     return Section([markdown(["Acquire", "p50, ms", "p99, ms", "Failed"], rows)])
-
-
-def replicated(testbed: Testbed) -> Store:
-    """Starts a primary with one distant replica."""
-    store = testbed.redis()
-    primary, replica = testbed.connect(store), testbed.connect(testbed.redis())
-    route = testbed.relay(store, REPLICA_DELAY_SECONDS)
-    replica.replicaof("127.0.0.1", route.url.rpartition(":")[2])
-    # The first key arrives with the snapshot, and the second on the command stream.
-    for key in ("snapshot", "stream"):
-        primary.set(key, "")
-        wait_until(lambda: replica.info("replication")["master_link_status"] == "up")
-        wait_until(partial(replica.exists, key))
-    return store
 
 
 def pace(worker: Worker) -> Sample:

@@ -3,7 +3,7 @@
 from ..measure import CLIENT_CPU, CYCLE_TIME, CYCLES, SERVER_CPU, compare, warm_up
 from ..page import Section
 from ..plots import bars
-from ..programs import FENCELOCK, MINIMAL_FENCED, PEERS, PLAIN, RAW, RSLOCK, rust
+from ..programs import FENCELOCK, MINIMAL_FENCED, PEERS, PLAIN, RAW, REPLICATED_REDISSON, RSLOCK, rust
 from ..tables import add_ratio, headline, select, table
 from ..testbed import Testbed
 
@@ -39,6 +39,25 @@ def throughput(testbed: Testbed) -> Section:
         [table("64 tasks", results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU)],
         bars({"64 tasks, a name each (higher is better)": results}, CYCLES),
     )
+
+
+def replicated(testbed: Testbed) -> Section:
+    libraries = (FENCELOCK, REPLICATED_REDISSON)
+    groups = [testbed.start(library, testbed.replicated(delay=0)) for library in libraries]
+    warm_up(testbed, groups, ["job"])
+    for group in groups:
+        if "cmdstat_wait" not in testbed.connect(group.stores[0]).info("commandstats"):
+            raise RuntimeError(f"{group.library.label} did not wait for the replica")
+
+    peer = REPLICATED_REDISSON.label
+    tables, headlines = [], []
+    for title, names, seconds in [("One task", ["job"], 0.2), ("64 tasks", MANY_NAMES, 0.3)]:
+        results = compare(testbed, groups, names, rounds=9, seconds=seconds)
+        ratio = add_ratio(results, CYCLES, peer)
+        tables.append(table(title, results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU))
+        if len(names) == 1:
+            headlines.append(headline("Redis with a replica", results, CYCLES, peer))
+    return Section(tables, headlines=headlines)
 
 
 def quorum(testbed: Testbed) -> Section:
