@@ -94,8 +94,7 @@ impl Settings {
         if is_cron || needs_store {
             settings.refuse_memory_store()?;
         }
-        let is_default = !settings.has_explicit_store() && parent.is_none();
-        if is_default && matches!(settings.config, Config::Search) {
+        if !settings.has_explicit_store() && matches!(settings.config, Config::Search) {
             environment::refuse_unread_file()?;
         }
         if needs_ttl && settings.ttl.is_none() {

@@ -172,8 +172,8 @@ impl Parent {
             if [dialect, prefix].contains(&Some(&setting.origin)) {
                 return Err(setting.origin.fail(
                     "belongs to another store than the enclosing fencelock has exported; unset \
-                     FENCELOCK_STORE to use this file, or pass --no-config to use the enclosing \
-                     call's locks",
+                     FENCELOCK_STORE to use this file, or pass --no-config in place of any --config \
+                     to use the enclosing call's locks",
                 ));
             }
         }

@@ -64,6 +64,10 @@ fn variable_that_names_a_file_is_refused_only_beside_the_default_store() {
 
         fixture.run_with(&variables, &RUN).assert_refused(78, &[variable, "default store"]);
         assert_succeeds(&fixture.run_with(&variables, &with_store));
+        assert_succeeds(&fixture.run_with(&[(variable, "")], &RUN));
+
+        let inner = format!("{variable}=/etc/fencelock/job fencelock run inner -- true");
+        assert_eq!(fixture.run(["run", "outer", "-c", &inner]).code, 78);
     }
 }
 

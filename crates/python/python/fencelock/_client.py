@@ -399,6 +399,8 @@ class Client(_native.Client):
         Because its token is new, the adopter makes its own first operation on a fenced resource, as
         `Guard` describes. The resource refuses the sender from then on.
 
+        If a Redis primary's only replica is silent, the call waits for up to the ticket's TTL.
+
         Raises:
             Lost: The lock has expired, or was released or already adopted.
             Unavailable: The store did not reply. If it had executed the request, the lock is

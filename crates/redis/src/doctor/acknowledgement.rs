@@ -4,7 +4,7 @@ use fencelock_store::doctor::Check;
 
 use super::{
     Setup, access,
-    durability::{MAX_LAG_SECONDS, disk_acknowledgement, guard_form, lags},
+    durability::{MAX_LAG_SECONDS, disk_acknowledgement, guard_form, lag_of, lags},
     server::Server,
 };
 use crate::{config::url::Acknowledge, connection::restart_guard::Form};
@@ -33,8 +33,7 @@ async fn of_online_replicas(setup: &Setup<'_>, server: &Server) -> Check {
         return check;
     };
 
-    let lags = lags(server).unwrap_or_default();
-    let silent = lags.iter().filter(|lag| **lag > MAX_LAG_SECONDS).count();
+    let silent = silent_replicas(server);
 
     if online == 0 {
         Check::ok(NAME, "no replica is online, so the primary grants alone")
@@ -51,6 +50,13 @@ async fn of_online_replicas(setup: &Setup<'_>, server: &Server) -> Check {
     } else {
         Check::ok(NAME, format!("grants wait for every online replica ({online} now)"))
     }
+}
+
+/// Counts the replicas that have stopped answering. One that never has is not waited for.
+fn silent_replicas(server: &Server) -> usize {
+    let lines = (0..).map_while(|index| server.info(&format!("slave{index}")));
+    let has_answered = lines.filter(|line| !line.contains(",offset=0,"));
+    has_answered.filter_map(lag_of).filter(|lag| *lag > MAX_LAG_SECONDS).count()
 }
 
 fn of_chosen_replicas(setup: &Setup<'_>, server: &Server) -> Option<Check> {

@@ -178,17 +178,19 @@ pub(super) fn lags(server: &Server) -> Option<Vec<u64>> {
     let mut lags = Vec::new();
     for index in 0..connected {
         let Some(line) = server.info(&format!("slave{index}")) else { break };
-        let lag = line.split(',').find_map(|field| {
-            let seconds = field.strip_prefix("lag=")?;
-            seconds.parse().ok()
-        });
-        if line.contains("state=online")
-            && let Some(lag) = lag
-        {
-            lags.push(lag);
-        }
+        lags.extend(lag_of(line));
     }
     Some(lags)
+}
+
+/// Returns the lag in a line of `INFO replication`, if its replica has finished its initial sync.
+pub(super) fn lag_of(line: &str) -> Option<u64> {
+    if !line.contains("state=online") {
+        return None;
+    }
+
+    let seconds = line.split(',').find_map(|field| field.strip_prefix("lag="))?;
+    seconds.parse().ok()
 }
 
 pub(super) fn replication(setup: &Setup<'_>, server: &Server) -> Option<Check> {

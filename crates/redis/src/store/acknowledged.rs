@@ -200,6 +200,7 @@ impl<'a> Acknowledged<'a> {
         batch: &[RenewRequest],
         by: Moment,
     ) -> StoreResult<Vec<Renewed>> {
+        let sent = self.executor.clock.now();
         let mut reply = self.dialect.renew(self.executor, batch, by).await?;
 
         let extended = |response: &Renewed| matches!(response, Renewed::Extended { .. });
@@ -216,6 +217,7 @@ impl<'a> Acknowledged<'a> {
             return Ok(reply);
         }
 
+        let by = if completes_grant { self.with_grace(&reply, sent, by) } else { by };
         let mut confirmations = Vec::new();
         for (request, response) in batch.iter().zip(&reply.answer) {
             if !extended(response) {

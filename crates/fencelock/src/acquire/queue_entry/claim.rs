@@ -48,7 +48,10 @@ impl Claim {
         let cutoff = {
             let timeouts = context.timeouts();
             wait.deadline.note_delay_past_limit(&timeouts);
-            wait.deadline.cutoff(&timeouts)
+            let cutoff = wait.deadline.cutoff(&timeouts);
+
+            // A silent replica beside a working one delays the extension, but must not fail it.
+            if wait.has_replicas { cutoff.max(timeouts.for_lease(self.deadline)) } else { cutoff }
         };
         let renewal = context.clock.timeout_at(cutoff, self.guard.extend_claim(plan.ttl().into()));
         let renewed = Box::pin(renewal).await.unwrap_or_else(|| {

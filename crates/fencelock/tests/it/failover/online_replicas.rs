@@ -139,6 +139,37 @@ async fn silent_replica_beside_a_working_one_delays_even_a_short_wait() {
 }
 
 #[tokio::test]
+async fn silent_replica_beside_a_working_one_does_not_fail_the_extension_of_a_claim() {
+    let (primary, silent) = pair();
+    let _working = Replica::join(&primary, 2);
+    let holder = client(format!("{}?replicas=0", primary.url()));
+    let waiter = client(format!("{}?acknowledge_within=3s", primary.url()));
+    let held = take(job(&holder)).await;
+    silent.silence();
+
+    // The claim is confirmed within the wait, and its extension only afterwards.
+    let waiting_call = start_waiting(job(&waiter).claim(secs(60)).wait(secs(5)));
+    until_async("the waiter has queued", async || waiting(&holder, "job").await == 1).await;
+    held.release().await;
+
+    let _guard = within(waiting_call).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn short_wait_makes_one_attempt_beside_a_silent_replica() {
+    let (primary, replica) = pair();
+    let client = client(format!("{}?acknowledge_within=3s", primary.url()));
+    take(job(&client)).await.release().await;
+    replica.silence();
+    let earlier_waits = calls_of(&primary, "wait");
+
+    let error = job(&client).wait(secs(2)).lock().await.unwrap_err();
+
+    assert_unconfirmed(&error);
+    assert_eq!(calls_of(&primary, "wait"), earlier_waits + 1);
+}
+
+#[tokio::test]
 async fn every_dialect_waits_for_the_replica() {
     let (primary, replica) = pair();
     replica.silence();
