@@ -86,6 +86,10 @@ fn start_waiting(mutex: Mutex) -> JoinHandle<Result<Guard, Error>> {
     tokio::spawn(async move { mutex.lock().await })
 }
 
+fn time_left(server: &RedisServer) -> Duration {
+    millis(redis::from_redis_value(server.cli(&["PTTL", KEY])).unwrap())
+}
+
 fn calls_of(server: &RedisServer, command: &str) -> u64 {
     let stats: String = redis::from_redis_value(server.cli(&["INFO", "commandstats"])).unwrap();
     let prefix = format!("cmdstat_{command}:calls=");
@@ -228,7 +232,12 @@ async fn hand_off_and_the_extension_of_its_claim_are_on_the_replica() {
         held.release().await;
         let guard = within(waiting_call).await.unwrap().unwrap();
 
-        assert!(replica.has_same(&primary, KEY), "{claim:?}");
+        if claim == TTL {
+            assert!(replica.has_same(&primary, KEY));
+        } else {
+            // The keeper may have renewed the lease again, so the records can differ slightly.
+            assert!(time_left(&replica.server) > time_left(&primary) - TTL / 2);
+        }
         guard.release().await;
     }
 }

@@ -48,12 +48,13 @@ async fn cleanup_continues_until_the_store_recovers() {
     sim.faulty.inject(Operation::Release, Fault::LostRequest);
     let attempt = tokio::spawn(async move { mutex.try_lock().await });
     sim.advance_until(secs(10), "the attempt ends", || attempt.is_finished()).await;
+
+    // The keeper has its own thread, so wait until it has met both lost requests and many failures.
     sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
-    for _ in 0..100 {
-        sim.clock.advance(millis(100));
-        tokio::task::yield_now().await;
-    }
+    let has_kept_trying = || sim.faulty.calls(Operation::Release) >= 12;
+    sim.advance_in_steps(millis(250), secs(600), "the keeper keeps trying", has_kept_trying).await;
     assert!(sim.is_held("job"));
+
     sim.faulty.inject_all(None);
     sim.advance_until(secs(2), "the lock is freed soon after the recovery", || !sim.is_held("job"))
         .await;
