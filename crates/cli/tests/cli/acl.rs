@@ -1,9 +1,12 @@
 //! Tests that every command works with the permissions in `docs/operating/acl.md`, and that each
 //! missing permission is named by some command.
 
-use fencelock_testkit::{Process, RedisServer, eventually};
+use fencelock_testkit::{Process, RedisServer, Replicated, eventually};
 
 use crate::support::{Finished, Fixture, LIMIT, finish, objects};
+
+/// The permissions that a primary needs once it has a replica.
+const FOR_REPLICAS: [&str; 3] = ["+wait", "+pexpiretime", "+pexpireat"];
 
 /// Returns the documented ACL rules for the user with this key pattern.
 fn documented(keys: &str) -> Vec<&'static str> {
@@ -102,13 +105,40 @@ fn documented_rules_suffice_and_missing_ones_are_named_needs_extended() {
             assert!(is_as_documented, "{dialect} {right}: {ended:?}");
         };
         // These cases mostly wait for timeouts, so run six at a time.
-        let commands: Vec<_> = rights.iter().filter(|right| right.starts_with('+')).collect();
+        let is_tested = |right: &&&str| right.starts_with('+') && !FOR_REPLICAS.contains(right);
+        let commands: Vec<_> = rights.iter().filter(is_tested).collect();
         for some in commands.chunks(6) {
             std::thread::scope(|scope| {
                 for right in some {
                     scope.spawn(|| without(right));
                 }
             });
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn documented_rules_suffice_beside_a_replica_and_missing_ones_are_named_needs_extended() {
+    for (dialect, keys) in [("native", "~fencelock:*"), ("plain", "~app:*")] {
+        let user = format!("on >p {}", documented(keys).join(" "));
+        let servers = Replicated::start_with(1, 0, false, |it| it.acl_user("app", &user));
+        let primary = servers.primary();
+        primary.cli(&["PUBLISH", "first", "write"]);
+        primary.await_replication(1);
+
+        for ended in every_command(primary, dialect, "0") {
+            assert_eq!(ended.code, 0, "{dialect}: {ended:?}");
+        }
+
+        for (index, right) in FOR_REPLICAS.into_iter().enumerate() {
+            primary.cli(&["ACL", "SETUSER", "app", &right.replace('+', "-")]);
+            let name = format!("app:denied{index}");
+
+            let ended = fixture_on(primary, dialect).run(["run", &name, "--", "true"]);
+
+            ended.assert_refused(77, &[right]);
+            primary.cli(&["ACL", "SETUSER", "app", right]);
         }
     }
 }

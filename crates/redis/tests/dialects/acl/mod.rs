@@ -132,6 +132,13 @@ async fn documented_permissions_are_sufficient_and_necessary_needs_extended() {
             if ["+evalsha", "+mget", "+setrange"].contains(&left_out.as_str()) {
                 continue;
             }
+
+            // The command line's tests check these beside a replica.
+            let reads_expiry = dialect != Dialect::Native && left_out == "+pexpiretime";
+            if reads_expiry || ["+wait", "+pexpireat"].contains(&left_out.as_str()) {
+                continue;
+            }
+
             let fewer: Vec<_> = commands.iter().filter(|word| *word != left_out).cloned().collect();
             let server = server_with_permissions(dialect, &fewer);
             let store = store_at(&server.url_as("app", "p"), dialect);
