@@ -3,7 +3,16 @@
 from ..measure import CLIENT_CPU, CYCLE_TIME, CYCLES, SERVER_CPU, compare, warm_up
 from ..page import Section
 from ..plots import bars
-from ..programs import FENCELOCK, MINIMAL_FENCED, PEERS, PLAIN, RAW, REPLICATED_REDISSON, RSLOCK, rust
+from ..programs import (
+    FENCELOCK,
+    MINIMAL_FENCED,
+    PEERS,
+    PLAIN,
+    RAW,
+    REPLICATED_REDISSON,
+    RSLOCK,
+    rust,
+)
 from ..tables import add_ratio, headline, select, table
 from ..testbed import Testbed
 
