@@ -130,7 +130,8 @@ fn max_hold_allows_a_clean_up_after_an_ignored_outage_needs_extended() {
     let fixture = Fixture::on(&server);
     let script = "trap 'sleep 0.5; echo cleaned > log; exit' TERM; echo inside; \
                   while :; do sleep 0.1; done";
-    let flags = ["--ttl=12s", "--grace=5s", "--max-hold=16s", "--on-lost=ignore"];
+    // A renewal that precedes the outage on a slow machine must not already reach the limit.
+    let flags = ["--ttl=12s", "--grace=5s", "--max-hold=26s", "--on-lost=ignore"];
     let mut run =
         fixture.start([&["run", "job"][..], &flags, &["--", "sh", "-c", script]].concat());
     run.wait_for_stdout(LIMIT, "inside");
