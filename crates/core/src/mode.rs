@@ -31,7 +31,8 @@ pub enum Mode {
     Permits {
         /// The number of permits requested, from 1 to `limit`.
         permits: u32,
-        /// The total number of permits, which must match the stored limit.
+        /// The caller's limit on the total. A grant must fit both this and the stored limit, which
+        /// this becomes if there is none.
         limit: u32,
     },
     /// One step of a latch. Each step extends the earlier ones, and all remain until the latch

@@ -58,12 +58,14 @@ pub struct Grant {
     pub last_fence: Option<FencingToken>,
     /// The length of the wait queue, or of the longest one if there are several names.
     pub waiting: u32,
+    /// A semaphore's stored limit, if this is a fresh grant and the request's limit is higher.
+    pub lower_limit: Option<u32>,
 }
 
 impl Grant {
     /// Creates a grant with no reserved range and no waiters.
     pub const fn new(fence: Fence, remaining: Duration, novelty: Novelty) -> Self {
-        Self { fence, remaining, novelty, last_fence: None, waiting: 0 }
+        Self { fence, remaining, novelty, last_fence: None, waiting: 0, lower_limit: None }
     }
 }
 
@@ -168,7 +170,8 @@ pub enum Refusal {
     #[doc(alias = "shared holders")]
     #[doc(alias = "too many holders")]
     CrowdFull,
-    /// The number of permits, steps or parties differs from the stored limit.
+    /// The requested permits exceed the stored limit, or the number of steps or parties differs
+    /// from it.
     LimitDiffers {
         /// The stored limit.
         limit: u32,

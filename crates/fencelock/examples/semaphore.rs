@@ -35,8 +35,9 @@ pub(crate) async fn example(locks: &Client) -> Result<(), Error> {
         job.await.expect("no job panics")?;
     }
 
-    // Using a different limit is an error that reports both values.
-    let error = locks.semaphore("gpu", 8).acquire().await.expect_err("wrong limit");
+    // A higher limit in the client alone does not raise the stored one.
+    let more_gpus = locks.semaphore("gpu", 8);
+    let error = more_gpus.acquire_many(6).await.expect_err("the stored limit is still four");
     println!("{error}");
     Ok(())
 }

@@ -10,18 +10,7 @@ import pytest
 import fencelock
 from fencelock import Client
 from servers import redis_server
-from support import COMMAND_LINE, LIMIT, eventually, run
-
-
-def test_other_limit_names_the_command(url: str, locks: Client, other: Client, name: str) -> None:
-    larger = other.semaphore(name, 3, wait=0)
-    with locks.semaphore(name, 2):
-        with pytest.raises(ValueError, match=r"stored limit is 2; .*`fencelock resize`$") as error:
-            larger.acquire()
-        assert name in str(error.value)
-
-        run([COMMAND_LINE, "resize", name, "3", "--store", url])
-        larger.acquire().release()
+from support import LIMIT, eventually
 
 
 def test_different_slots_name_no_rust_method() -> None:

@@ -43,8 +43,9 @@ pub(crate) struct Doctor {
 
 /// Change the limit of a semaphore
 ///
-/// Permits that are held stay valid, even above a lower limit. Commands that are already waiting
-/// adopt the new limit, or fail if they need more permits. Later ones must pass it as --limit.
+/// A command gets permits while they fit both this limit and its own --limit, so raising the limit
+/// needs both changes. Permits that are held stay valid, even above a lower limit. A waiting command
+/// fails if it needs more permits than the new limit.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   fencelock resize encode 6

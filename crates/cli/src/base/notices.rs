@@ -108,6 +108,7 @@ const NO_TABLE: &str = "fencelock_postgres::no_table";
 
 /// The `tracing` targets of the warnings that are shown by default.
 const WARNINGS: &[&str] = &[
+    "fencelock::limit",
     "fencelock_postgres::pooler",
     "fencelock_postgres::table",
     "fencelock_postgres::tls",

@@ -13,7 +13,7 @@ use crate::base::failure::Failure;
 use crate::base::{names, notices};
 use crate::child::{self, ForwardTo};
 use crate::locking::store::Store;
-use crate::settings::{Key, Layer, LockMode, Origin, Settings, Sourced, mark_ignored};
+use crate::settings::{Key, Layer, LockMode, Settings, Sourced, mark_ignored};
 
 /// The state shared by the steps of one subcommand.
 #[derive(Debug)]
@@ -149,12 +149,7 @@ impl Context {
             && let Some(mode) = &self.settings.mode
             && let LockMode::Permits { permits, limit } = mode.value
         {
-            let message = if permits > kept {
-                let what = subject(error);
-                format!("{what} has a limit of {kept}, so {permits} permits cannot be granted")
-            } else {
-                self.limit_differs(error, limit, &mode.origin, kept)
-            };
+            let message = self.too_many_permits(error, permits, limit, kept);
             return failure.with_message(message).with_code(mode.origin.exit());
         }
 
@@ -193,19 +188,19 @@ impl Context {
         Failure::with_causes(error, message)
     }
 
-    /// Describes a limit mismatch, with a command in place of the library's API advice.
-    fn limit_differs(
+    /// Describes a request above the stored limit, with a command in place of the library's advice.
+    fn too_many_permits(
         &self,
         error: &fencelock::Error,
+        permits: u32,
         limit: u32,
-        origin: &Origin,
         kept: u32,
     ) -> String {
         let what = subject(error);
         let words = error.names().map_or_else(String::new, names::shell_words);
         format!(
-            "{what} has {kept} permits, but {origin} is {limit}; all clients must use \
-             --limit {kept}; to change the limit, run `fencelock resize{} {words} {limit}`",
+            "{what} has a limit of {kept}, so {permits} permits cannot be granted; to raise the \
+             limit, run `fencelock resize{} {words} {limit}`",
             self.store.flags()
         )
     }

@@ -130,7 +130,7 @@ fn release_refuses_a_holder_number_beside_a_token() {
 
 fn busy_semaphore_can_be_resized(fixture: &Fixture) {
     let mut holder = fixture.hold(&["pool", "--limit", "1"]);
-    let mut waiters = [(); 3].map(|()| queue(fixture, &["pool", "--limit", "1"]));
+    let mut waiters = [(); 3].map(|()| queue(fixture, &["pool", "--limit", "2"]));
     let resized = fixture.run(["resize", "pool", "2", "--json"]);
     assert_eq!((&resized.objects()[0]["queue"], &*resized.stderr), (&json!(3), ""));
     assert_eq!(waiters.each_mut().map(|waiter| finish(waiter).code), [0; 3]);

@@ -103,25 +103,36 @@ fn permits_are_counted() {
 }
 
 #[test]
-fn changing_the_limit_needs_an_exclusive_hold() {
+fn only_a_higher_limit_warns() {
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
+        let run = |limit| fixture.run(["run", "job", "--limit", limit, "--", "true"]);
+        assert_eq!(run("4").code, 0);
+
+        let lower = run("3");
+        assert_eq!((lower.code, &*lower.stderr), (0, ""));
+
+        let higher = run("6");
+        assert_eq!(higher.code, 0, "{higher:?}");
+        assert_eq!(higher.stderr.matches("`job` keeps its stored limit of 4").count(), 1);
+    }
+}
+
+#[test]
+fn more_permits_than_the_stored_limit_are_refused() {
     let (_server, fixtures) = each_store();
     for fixture in fixtures {
         assert_eq!(fixture.run(["run", "job", "--limit", "4", "--", "true"]).code, 0);
-        let parts = ["`job`", "has 4 permits", " is 3", "use --limit 4", "run"];
-        for verb in ["run", "acquire"] {
-            let tail: &[&str] = if verb == "run" { &["--", "true"] } else { &[] };
-            let ended = fixture.run([&[verb, "job", "--limit", "3"], tail].concat());
-            ended.assert_refused(64, &[&parts[..], &["--limit is 3"]].concat());
-        }
-        let elsewhere = fixture.run_with(&[("FENCELOCK_LIMIT", "3")], &["acquire", "job"]);
-        elsewhere.assert_refused(78, &[&parts[..], &["FENCELOCK_LIMIT is 3"]].concat());
-        // The suggested command must override the file, or it would be refused too.
-        fixture.write("fencelock.toml", "limit = 3\n");
+        let parts = ["`job` ", "a limit of 4, so 5 permits", "run `fencelock resize", " job 6`"];
+
+        let by_flag = fixture.run(["acquire", "job", "--ttl=1m", "--limit=6", "--permits=5"]);
+        by_flag.assert_refused(64, &parts);
+
+        fixture.write("fencelock.toml", "limit = 6\npermits = 5\n");
         let call = ["run", "job", "-q", "--", "true"];
-        let by_file = fixture.run(call);
-        by_file.assert_refused(78, &[&parts[..], &["fencelock.toml:1: `limit` is 3"]].concat());
-        assert!(by_file.stderr.contains("run `fencelock resize"), "{by_file:?}");
-        assert_eq!(fixture.run(["run", "--shared=false", "job", "--", "true"]).code, 0);
+        fixture.run(call).assert_refused(78, &parts);
+
+        assert_eq!(fixture.run(["resize", "job", "6"]).code, 0);
         assert_eq!(fixture.run(call).code, 0);
     }
 }

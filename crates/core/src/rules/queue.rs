@@ -53,7 +53,7 @@ impl Rules {
 
             let is_open_latch =
                 matches!(place.mode, Mode::Opening { .. }) && fits(slot, &place.mode, now);
-            if is_open_latch || is_refused_by_limit(slot, &place.mode) {
+            if is_open_latch || other_limit(slot, &place.mode).is_some() {
                 // The waiter must poll, because the latch is open or its request is now refused.
                 let _ = lines.offer(index, &place, Wakeup::Turn(place.token));
                 lines.remove(index, place.token);
@@ -219,13 +219,6 @@ fn comes_from_another_name(
         }
     }
     false
-}
-
-/// Returns whether the stored limit now rules out a waiter's request.
-fn is_refused_by_limit(slot: &Option<Record>, mode: &Mode) -> bool {
-    let Some(limit) = other_limit(slot, mode) else { return false };
-    // A semaphore's waiters outlast a change of its limit, if they can still fit.
-    mode.kind() != Kind::Semaphore || mode.weight() > limit
 }
 
 /// Returns whether the name is held exclusively or reserved.

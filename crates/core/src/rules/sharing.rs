@@ -65,20 +65,28 @@ pub(super) fn fits(slot: &Option<Record>, mode: &Mode, now: StoreNow) -> bool {
         (Mode::Exclusive, Some(_)) => false,
         (Mode::Shared, Some(crowd)) => crowd.owner.is_none(),
         (Mode::Owned(owner), Some(crowd)) => crowd.owner.as_ref() == Some(owner),
-        (Mode::Permits { permits, .. }, Some(crowd)) => {
-            let limit = crowd.limit.unwrap_or(0);
+        (Mode::Permits { permits, limit }, Some(crowd)) => {
+            let limit = crowd.limit.unwrap_or(0).min(*limit);
             crowd.used().checked_add(*permits).is_some_and(|used| used <= limit)
         }
         (Mode::CountDown { .. }, Some(_)) => true,
     }
 }
 
-/// Returns the stored limit if it differs from the mode's limit or is below its weight.
-pub(super) fn other_limit(slot: &Option<Record>, mode: &Mode) -> Option<u32> {
+/// Returns the stored limit of the mode's kind of lock, if there is one.
+fn stored_limit(slot: &Option<Record>, mode: &Mode) -> Option<u32> {
     let record = slot.as_ref().filter(|record| record.kind == mode.kind())?;
-    let crowd = record.crowd.as_ref()?;
-    let kept = crowd.limit?;
-    let conflicts = mode.limit() != Some(kept) || mode.weight() > kept;
+    record.crowd.as_ref()?.limit
+}
+
+/// Returns the stored limit if it rules out the mode. A semaphore's callers may disagree about its
+/// limit, as they do during a deploy, but those of a latch or barrier may not.
+pub(super) fn other_limit(slot: &Option<Record>, mode: &Mode) -> Option<u32> {
+    let kept = stored_limit(slot, mode)?;
+    let conflicts = match mode {
+        Mode::Permits { permits, .. } => *permits > kept,
+        _ => mode.limit() != Some(kept),
+    };
     if conflicts { Some(kept) } else { None }
 }
 
@@ -323,6 +331,8 @@ impl Rules {
 
         let mut grant = Grant::new(fence, request.ttl.as_duration(), Novelty::Fresh);
         grant.waiting = lines.len(0);
+        grant.lower_limit =
+            stored_limit(slot, &request.mode).filter(|&kept| Some(kept) < request.mode.limit());
         Acquired::Granted(grant)
     }
 

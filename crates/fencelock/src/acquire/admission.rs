@@ -220,7 +220,7 @@ pub(super) async fn wait_locally(
     if !is_admitted || wait.is_over() {
         see_holder(wait, queue);
     }
-    inherit_results(wait, queue);
+    inherit_failure(wait, queue);
     wait.deadline.note_delay_past_limit(&context.timeouts());
 
     if is_admitted { Ok(()) } else { Err(wait.expired()) }
@@ -241,13 +241,8 @@ fn request_check(context: &Context, queue: &Gate<Queue>) {
     }
 }
 
-/// Tells a call whether the tasks ahead of it have failed or were refused.
-fn inherit_results(wait: &mut WaitState<'_>, queue: &Gate<Queue>) {
+/// Tells a call whether the tasks ahead of it have failed.
+fn inherit_failure(wait: &mut WaitState<'_>, queue: &Gate<Queue>) {
     let last_error = queue.update(|queue, _| queue.last_error.clone());
     wait.failures.inherit(last_error);
-
-    let was_refused = queue.update(|queue, _| queue.seen.is_some());
-    if was_refused {
-        wait.contention.note_refused_ahead();
-    }
 }

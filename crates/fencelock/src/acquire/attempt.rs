@@ -9,6 +9,7 @@
 //! After a definite reply, the token is never reused.
 
 mod claims;
+mod lower_limit;
 mod predecessors;
 mod reply;
 mod send;

@@ -57,7 +57,7 @@ struct Key {
 pub(super) enum Class {
     /// Exclusive waiters that can pass one lease along.
     Passing,
-    /// Waiters that the store serves in order. It rejects another kind or limit at once.
+    /// Waiters that the store serves in order. It may reject another kind or limit at once.
     Ordered(Kind, Option<u32>),
     /// Waiters that may overtake those with another mode.
     Unordered(Mode),
@@ -204,15 +204,6 @@ impl Followers for Gate<Queue> {
                 queue.extra_slots = (queue.extra_slots + 1).min(MAX_EXTRA_SLOTS);
             }
         });
-    }
-
-    fn resized(&self) {
-        let (queues, key) = self.update(|queue, _| (queue.queues.clone(), queue.key.clone()));
-        let mut map = queues.map();
-        let is_current = map.get(&key).is_some_and(|gate| std::ptr::eq(gate.as_ptr(), self));
-        if is_current {
-            map.remove(&key);
-        }
     }
 
     fn tokens_wanted(&self) -> Option<u32> {

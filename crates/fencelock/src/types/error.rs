@@ -50,8 +50,8 @@ pub enum ErrorKind {
     CrossSlot,
     /// A name, TTL, URL or other setting is invalid, so no request was sent.
     ///
-    /// Also returned if the limit of a semaphore, latch or barrier differs from the stored limit.
-    /// The store is unchanged in that case.
+    /// Also returned for more permits than a semaphore's stored limit, and for a latch or barrier
+    /// whose count differs from the stored one. The store is unchanged in those cases.
     Config,
     /// The request was sent, but its outcome is unknown. Any lock it acquired is released in the
     /// background.
@@ -189,23 +189,25 @@ impl Error {
         }
     }
 
-    /// Reports that the stored limit differs from the requested one.
+    /// Reports that the stored limit rules out a request.
     pub(crate) fn limit_differs(requested: &Mode, kept: u32) -> Self {
-        let (unit, hint) = match requested {
-            Mode::Permits { .. } => {
-                ("permits", "use the same limit in all clients, or change it with `set_limit`")
+        let (what, hint) = match requested {
+            Mode::Permits { permits, .. } => (
+                format!("the stored limit is {kept}, so {permits} permits cannot be granted"),
+                "ask for fewer, or raise the limit with `set_limit`",
+            ),
+            Mode::Meeting { parties } => (
+                format!("configured with {parties} parties, but the stored limit is {kept}"),
+                "use the same number in all clients, or choose another name",
+            ),
+            _ => {
+                let steps = requested.limit().unwrap_or_default();
+                (
+                    format!("configured with {steps} steps, but the stored limit is {kept}"),
+                    "use the same count in all clients, or choose another name",
+                )
             }
-            Mode::Meeting { .. } => {
-                ("parties", "use the same number in all clients, or choose another name")
-            }
-            _ => ("steps", "use the same count in all clients, or choose another name"),
         };
-
-        let own = requested.limit().unwrap_or_default();
-        let mut what = format!("configured with {own} {unit}, but the stored limit is {kept}");
-        if requested.weight() > kept {
-            what += &format!(", so {} cannot be granted", requested.weight());
-        }
 
         let mut error = Self::config(what).with_hint(hint);
         error.0.stored_limit = Some(kept);
@@ -344,8 +346,7 @@ impl Error {
         self.busy().map(|busy| &busy.holder)
     }
 
-    /// Returns the stored limit of a semaphore, latch or barrier, if the call failed because it
-    /// specified a different one.
+    /// Returns the stored limit of a semaphore, latch or barrier, if the call failed because of it.
     #[must_use]
     pub fn stored_limit(&self) -> Option<u32> {
         self.0.stored_limit

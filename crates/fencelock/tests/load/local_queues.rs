@@ -52,7 +52,7 @@ async fn each_client_is_fifo_and_clients_take_turns() {
 }
 
 #[tokio::test]
-async fn local_waiter_reports_the_holder_and_a_wrong_limit_fails_at_once() {
+async fn local_waiter_reports_the_holder_and_an_impossible_request_fails_at_once() {
     for store in TestStore::with_queue() {
         let client = store.tolerant_client();
         let _permit = client.semaphore("job", 1).acquire().await.unwrap();
@@ -64,7 +64,10 @@ async fn local_waiter_reports_the_holder_and_a_wrong_limit_fails_at_once() {
         let brief = client.semaphore("job", 1).wait(Duration::from_millis(600));
         let error = brief.acquire().await.unwrap_err();
         assert!(error.is_wait_expired() && error.holder().is_some(), "{error}");
-        assert_eq!(client.semaphore("job", 2).acquire().await.unwrap_err().stored_limit(), Some(1));
+        assert_eq!(
+            client.semaphore("job", 2).acquire_many(2).await.unwrap_err().stored_limit(),
+            Some(1)
+        );
     }
 }
 

@@ -74,7 +74,7 @@ async fn stale_holder_cannot_affect_its_successor_in_any_dialect() {
 #[tokio::test]
 async fn redisson_permits_refuses_another_limit() {
     let harness = Server::new(Dialect::RedissonPermits);
-    sharing::limit_mismatch_reports_the_stored_limit(&harness).await;
+    sharing::a_request_must_fit_the_stored_limit_and_its_own(&harness).await;
 }
 
 /// A slow machine cuts sequences short, so rounds repeat until enough operations were compared.

@@ -166,8 +166,8 @@ fn has_room(crowd: &SharedHolders, tally: Tally, mode: &Mode) -> bool {
     match (mode, crowd.limit) {
         (Mode::Shared, None) => crowd.owner.is_none(),
         (Mode::Owned(owner), None) => crowd.owner.as_ref() == Some(owner),
-        (Mode::Permits { permits, .. }, Some(limit)) => {
-            tally.weight.saturating_add(*permits) <= limit
+        (Mode::Permits { permits, limit }, Some(stored)) => {
+            tally.weight.saturating_add(*permits) <= stored.min(*limit)
         }
         _ => false,
     }

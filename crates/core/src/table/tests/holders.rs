@@ -58,7 +58,8 @@ fn a_forced_release_keeps_the_limit_and_the_released_tokens() {
     let _ = grant(&mut table, permits(1, 2), 2, ms(0));
     let _ = release(&mut table, 1, ms(0));
     let _ = table.force_release(&ForceReleaseRequest::new(name("k")), ms(0));
-    let mut reply = |limit, number| table.acquire(&mode_request(permits(1, limit), number), ms(0));
+    let mut reply =
+        |limit, number| table.acquire(&mode_request(permits(limit, limit), number), ms(0));
     assert_eq!(reply(2, 1), Acquired::Refused(Refusal::TokenRetired));
     assert_eq!(reply(3, 3), Acquired::Refused(Refusal::LimitDiffers { limit: 2 }));
 }

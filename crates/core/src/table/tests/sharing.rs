@@ -137,25 +137,26 @@ fn permits_are_limited_and_a_large_request_is_not_overtaken() {
 }
 
 #[test]
-fn limit_mismatch_reports_the_stored_limit() {
+fn too_many_permits_report_the_stored_limit() {
     let mut table = table();
     let _ = grant(&mut table, permits(1, 4), 1, ms(0));
     let differs = Acquired::Refused(Refusal::LimitDiffers { limit: 4 });
-    assert_eq!(table.acquire(&mode_request(permits(1, 5), 2), ms(1)), differs);
+
+    assert_eq!(table.acquire(&mode_request(permits(5, 5), 2), ms(1)), differs);
+
     let _ = release(&mut table, 1, ms(2));
-    assert_eq!(table.acquire(&mode_request(permits(1, 5), 2), ms(3)), differs);
+    assert_eq!(table.acquire(&mode_request(permits(5, 5), 2), ms(3)), differs);
 }
 
 #[test]
 fn limit_change_applies_to_later_requests() {
     let mut table = table();
     let _ = grant(&mut table, permits(2, 2), 1, ms(0));
-    let _ = queue(&mut table, permits(1, 2), 3, ms(1));
+    let _ = queue(&mut table, permits(1, 3), 3, ms(1));
     let set = |limit| SetLimitRequest::new(name("k"), limit);
     assert_eq!(table.set_limit(&set(3), ms(2)), LimitSet::Set { before: Some(2), used: 2 });
-    // The first waiter fits, although it named the old limit.
     assert_eq!(hand_offs(&mut table), [3]);
-    let _ = table.acquire(&mode_request(permits(1, 2), 3), ms(3));
+    let _ = table.acquire(&mode_request(permits(1, 3), 3), ms(3));
     let _ = queue(&mut table, permits(2, 3), 2, ms(3));
     assert_eq!(table.set_limit(&set(1), ms(4)), LimitSet::Set { before: Some(3), used: 3 });
     // The second can never fit, and is told to ask.

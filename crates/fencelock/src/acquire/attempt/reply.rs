@@ -7,7 +7,7 @@ use fencelock_core::{
 };
 use fencelock_store::{Reply, StoreError, StoreErrorKind};
 
-use super::PendingAcquire;
+use super::{PendingAcquire, lower_limit};
 use crate::{
     acquire::{plan::Passing, result::AttemptResult},
     engine::Response,
@@ -57,6 +57,8 @@ impl PendingAcquire {
         sent: Moment,
         received: Moment,
     ) -> Result<AttemptResult, Error> {
+        lower_limit::report(&self.request, &reply.answer, &self.context.display);
+
         match reply.answer {
             Acquired::Granted(grant) => self.granted(&grant, sent, received),
             Acquired::Busy(mut busy) => {

@@ -13,32 +13,15 @@ use crate::{
 pub(crate) struct Contention {
     /// The last known holder, and when the store reported it.
     seen: Option<(BusyView, Moment)>,
-    refusal: Refusal,
+    was_refused: bool,
     /// Whether the caller waited in a queue, which shows that the lock is busy.
     was_queued: bool,
 }
 
-/// Whom the store has told that the lock is busy.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Refusal {
-    #[default]
-    None,
-    /// A task ahead of this call, or this call before it restarted.
-    Earlier,
-    /// This call.
-    Own,
-}
-
 impl Contention {
     /// Returns `true` if the store has replied to this caller that the lock is busy.
-    pub(crate) fn was_refused(&self) -> bool {
-        self.refusal == Refusal::Own
-    }
-
-    /// Returns `true` if the store has refused this caller or one ahead of it as busy, and so has
-    /// accepted their semaphore limit.
-    pub(crate) fn has_waited(&self) -> bool {
-        self.refusal != Refusal::None
+    pub(crate) const fn was_refused(&self) -> bool {
+        self.was_refused
     }
 
     pub(super) const fn is_known_busy(&self) -> bool {
@@ -63,20 +46,11 @@ impl Contention {
     }
 
     pub(super) fn note_refused(&mut self) {
-        self.refusal = Refusal::Own;
-    }
-
-    /// Records that the store has refused a task ahead of this one.
-    pub(crate) fn note_refused_ahead(&mut self) {
-        if self.refusal == Refusal::None {
-            self.refusal = Refusal::Earlier;
-        }
+        self.was_refused = true;
     }
 
     pub(super) fn restart(&mut self) {
-        if self.refusal == Refusal::Own {
-            self.refusal = Refusal::Earlier;
-        }
+        self.was_refused = false;
     }
 
     pub(super) fn see(&mut self, view: BusyView, at: Moment) {

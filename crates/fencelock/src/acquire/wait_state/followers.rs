@@ -24,9 +24,6 @@ pub(crate) trait Followers: Send + Sync {
     /// Lets one more task wait at the store, because the lock did not refuse this call.
     fn add_slot(&self);
 
-    /// Reports a resized semaphore. Later calls get a new queue, so that they do not adopt the limit.
-    fn resized(&self);
-
     /// Returns how many more fencing tokens to reserve, or `None` if the lease cannot be passed on.
     fn tokens_wanted(&self) -> Option<u32>;
 }

@@ -111,7 +111,7 @@ async fn inferred_timeout_does_not_hide_a_permanent_error() {
     let _permit = other.semaphore("job", 2).acquire().await.unwrap();
     route(&store).delay = millis(1);
     let semaphore = client.semaphore("job", 3);
-    let call = started(semaphore.acquire()).await;
+    let call = started(semaphore.acquire_many(3)).await;
     sleep(TIMEOUT - millis(10)).await;
     let result = timeout(millis(10), call).await;
     assert_eq!(result.unwrap().unwrap_err().stored_limit(), Some(2));

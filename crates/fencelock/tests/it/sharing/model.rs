@@ -129,17 +129,26 @@ struct History {
     limit: u32,
     holds: Vec<Hold<Grant>>,
     queue: VecDeque<(LockMode, JoinHandle<Result<Grant, Error>>)>,
+    /// The limit that each waiter in the queue has named.
+    own_limits: VecDeque<u32>,
     highest: u64,
 }
 
 impl History {
     async fn new() -> Self {
         let sim = Simulation::connected().await;
-        Self { sim, limit: 4, holds: Vec::new(), queue: VecDeque::new(), highest: 0 }
+        Self {
+            sim,
+            limit: 4,
+            holds: Vec::new(),
+            queue: VecDeque::new(),
+            own_limits: VecDeque::new(),
+            highest: 0,
+        }
     }
 
     /// Returns whether `mode` is compatible with the current holds.
-    fn fits(&self, mode: LockMode) -> bool {
+    fn fits(&self, mode: LockMode, own_limit: u32) -> bool {
         let is_compatible = |hold: &Hold<Grant>| match (mode, hold.mode) {
             (LockMode::Read, LockMode::Read) => true,
             (LockMode::Owned(requested), LockMode::Owned(held)) => requested == held,
@@ -147,13 +156,13 @@ impl History {
             _ => false,
         };
         let used: u32 = self.holds.iter().map(|hold| weight(hold.mode)).sum();
-        self.holds.iter().all(is_compatible) && used + weight(mode) <= self.limit
+        self.holds.iter().all(is_compatible) && used + weight(mode) <= self.limit.min(own_limit)
     }
 
     /// Returns whether a new request is granted at once. Only a re-entry may overtake the queue.
     fn is_granted(&self, mode: LockMode) -> bool {
         let reenters = matches!(mode, LockMode::Owned(_)) && !self.holds.is_empty();
-        self.fits(mode) && (self.queue.is_empty() || reenters)
+        self.fits(mode, self.limit) && (self.queue.is_empty() || reenters)
     }
 
     fn acquire(&self, mode: LockMode) -> impl Future<Output = Result<Grant, Error>> + use<> {
@@ -223,7 +232,7 @@ impl History {
     fn next_grant(&self) -> Option<usize> {
         self.queue.iter().enumerate().position(|(index, (mode, _))| {
             let reenters = matches!(mode, LockMode::Owned(_)) && !self.holds.is_empty();
-            (index == 0 || reenters) && self.fits(*mode)
+            (index == 0 || reenters) && self.fits(*mode, self.own_limits[index])
         })
     }
 
@@ -231,6 +240,7 @@ impl History {
     async fn settle(&mut self) {
         while let Some(index) = self.next_grant() {
             let (mode, waiting) = self.queue.remove(index).expect("the index is in range");
+            self.own_limits.remove(index);
             until(&format!("{mode:?} is granted"), || waiting.is_finished()).await;
             let grant = waiting.await.expect("the task ends").expect("the lock is granted");
             self.hold(mode, grant);
@@ -271,6 +281,7 @@ impl History {
                     self.hold(mode, grant);
                 } else {
                     self.queue.push_back((mode, waiting));
+                    self.own_limits.push_back(self.limit);
                 }
             }
             Op::Release(index) if !self.holds.is_empty() => {
@@ -280,6 +291,7 @@ impl History {
             Op::GiveUp(index) if !self.queue.is_empty() => {
                 let at = index % self.queue.len();
                 let (_, waiting) = self.queue.remove(at).expect("the index is in range");
+                self.own_limits.remove(at);
                 waiting.abort();
                 assert!(waiting.await.is_err(), "the waiter was aborted");
             }

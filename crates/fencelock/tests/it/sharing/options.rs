@@ -54,7 +54,7 @@ async fn holders_report_their_permits_and_errors_the_stored_limit() {
     assert_eq!((holder.permits, sharing.others[0].permits), (Some(1), Some(3)));
     assert_eq!((sharing.used, sharing.limit), (4, Some(5)));
     assert_eq!(sharing.others[0].metadata.len(), 1, "only the caller's metadata is reported");
-    let error = Semaphore::from_mutex(sim.mutex("gpu"), 4).acquire().await.unwrap_err();
+    let error = Semaphore::from_mutex(sim.mutex("gpu"), 6).acquire_many(6).await.unwrap_err();
     assert_eq!((error.kind(), error.stored_limit()), (ErrorKind::Config, Some(5)));
     let error = Semaphore::from_mutex(sim.mutex("gpu"), 0).acquire().await.unwrap_err();
     assert_eq!(error.stored_limit(), None, "{error}");

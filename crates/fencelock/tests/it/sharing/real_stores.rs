@@ -170,14 +170,16 @@ async fn large_permit_request_keeps_its_position() {
 }
 
 #[tokio::test]
-async fn limit_mismatch_is_reported_and_the_limit_can_be_changed() {
+async fn too_many_permits_are_refused_until_the_limit_is_raised() {
     for store in TestStore::all() {
         let (one, other) = &store.tolerant_pair();
         let what = one.store_display();
         let (own, theirs) = (one.semaphore("gpu", 2).ttl(TTL), other.semaphore("gpu", 3).ttl(TTL));
         let permit = granted(own.try_acquire().await, &what);
-        for error in [theirs.acquire().await.unwrap_err(), theirs.try_acquire().await.unwrap_err()]
-        {
+        for error in [
+            theirs.acquire_many(3).await.unwrap_err(),
+            theirs.try_acquire_many(3).await.unwrap_err(),
+        ] {
             assert_eq!(error.kind(), ErrorKind::Config, "{what}: {error}");
             let text = error.to_string();
             assert!(text.contains("3 permits") && text.contains("limit is 2"), "{text}");
@@ -186,7 +188,7 @@ async fn limit_mismatch_is_reported_and_the_limit_can_be_changed() {
             let error = semaphore.acquire_many(permits).await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Config, "{what}: {error}");
         }
-        let waiting = own.clone();
+        let waiting = one.semaphore("gpu", 3).ttl(TTL);
         let waiting = tokio::spawn(async move { waiting.acquire_many(2).await });
         until_waiting(one, "gpu", 1, &what).await;
         let change = theirs.set_limit(3).await.unwrap();

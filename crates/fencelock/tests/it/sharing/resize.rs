@@ -1,4 +1,4 @@
-//! Tests that the calls which wait for a semaphore outlast a change of its limit.
+//! Tests a change of a semaphore's limit, by a deploy or by `set_limit`.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use fencelock::{Client, Semaphore, config::RetryStrategy};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::real_stores::soon;
-use crate::support::{TestStore, secs, until_async};
+use crate::support::{TestStore, secs};
 
 /// More than a client lets wait at the store.
 const TASKS: usize = 40;
@@ -19,11 +19,11 @@ async fn start_waiter(tasks: &mut JoinSet<()>, pool: &Semaphore) {
     soon("the task waits", is_busy.recv()).await.unwrap();
 }
 
-async fn waiters_adopt_the_limit(client: &Client, resizer: &Client) {
+async fn waiters_outlast_the_change(client: &Client, resizer: &Client) {
     let poll = RetryStrategy::fixed(Duration::from_millis(20));
     for (name, limit) in [("raised", 3), ("lowered", 1)] {
-        let pool = client.semaphore(name, 2).ttl(secs(600));
-        let held = pool.acquire_many(2).await.unwrap();
+        let held = client.semaphore(name, 2).ttl(secs(600)).acquire_many(2).await.unwrap();
+        let pool = client.semaphore(name, 3).ttl(secs(600));
         let mut tasks = JoinSet::new();
         for _ in 0..TASKS {
             start_waiter(&mut tasks, &pool).await;
@@ -33,8 +33,6 @@ async fn waiters_adopt_the_limit(client: &Client, resizer: &Client) {
         // The higher limit has room beside the holder.
         let _held = (limit > 2).then_some(held);
         soon("every waiter is served", tasks.join_all()).await;
-        let late = pool.acquire().await.unwrap_err();
-        assert_eq!(late.stored_limit(), Some(limit), "a later call must state the new limit");
     }
 }
 
@@ -47,7 +45,7 @@ async fn queue_keeps_its_order_but_not_what_cannot_fit(store: &TestStore) {
     let mut second = pool.enqueue_many(2).await.unwrap();
     pool.set_limit(2).await.unwrap();
     let error = soon("the large request fails", large.granted()).await.unwrap_err();
-    assert!(error.to_string().contains("limit is 2, so 3 cannot be granted"), "{error}");
+    assert!(error.to_string().contains("limit is 2, so 3 permits cannot be granted"), "{error}");
     assert_eq!(client.details("order").await.unwrap().waiting, 2);
     held.release().await;
     soon("the first is served", first.granted()).await.unwrap().release().await;
@@ -55,7 +53,7 @@ async fn queue_keeps_its_order_but_not_what_cannot_fit(store: &TestStore) {
 }
 
 async fn resize(store: &TestStore) {
-    waiters_adopt_the_limit(&store.tolerant_client(), &store.tolerant_client()).await;
+    waiters_outlast_the_change(&store.tolerant_client(), &store.tolerant_client()).await;
     queue_keeps_its_order_but_not_what_cannot_fit(store).await;
 }
 
@@ -65,7 +63,7 @@ async fn resize_keeps_the_queue() {
         resize(&store).await;
     }
     let store = TestStore::redis("redisson-permits");
-    waiters_adopt_the_limit(&store.tolerant_client(), &store.tolerant_client()).await;
+    waiters_outlast_the_change(&store.tolerant_client(), &store.tolerant_client()).await;
 }
 
 #[tokio::test]
@@ -75,35 +73,35 @@ async fn resize_keeps_the_queue_needs_extended_needs_postgres() {
     resize(&TestStore::pgbouncer()).await;
 }
 
+/// Has enough holders for the stores that then read only some of them.
 #[tokio::test]
-async fn wrong_limit_is_not_adopted_by_waiting_locally() {
-    let store = TestStore::redis("native");
-    let client = store.tolerant_client();
-    client.semaphore("k", 5).set_limit(5).await.unwrap();
-    let mut tasks = JoinSet::new();
-    for _ in 0..TASKS {
-        let pool = client.semaphore("k", 2);
-        tasks.spawn(async move { pool.acquire().await.unwrap_err().stored_limit() });
+async fn own_limit_applies_beside_many_holders() {
+    for store in TestStore::all() {
+        let client = store.tolerant_client();
+        let pool = |limit| client.semaphore("k", limit).ttl(secs(600));
+        let mut held = Vec::new();
+        for _ in 0..TASKS {
+            held.push(pool(100).acquire().await.unwrap());
+        }
+
+        let count = u32::try_from(TASKS).unwrap();
+        assert!(pool(count).try_acquire().await.unwrap_err().is_busy());
+        held.push(pool(count + 1).try_acquire().await.unwrap());
+
+        assert_eq!(client.details("k").await.unwrap().limit, Some(100));
     }
-    assert_eq!(tasks.join_all().await, [Some(5); TASKS]);
 }
 
 #[tokio::test]
-#[ignore = "slow"]
-async fn later_call_does_not_join_the_calls_that_adopted_a_limit_needs_extended() {
-    let store = TestStore::redis("native");
-    let client = store.tolerant_client();
-    let pool = client.semaphore("k", 2).ttl(secs(600));
-    let _held = pool.acquire_many(2).await.unwrap();
-    let mut tasks = JoinSet::new();
-    for _ in 0..TASKS {
-        start_waiter(&mut tasks, &pool).await;
+async fn deploy_does_not_undo_a_resize() {
+    for store in TestStore::all() {
+        let client = store.tolerant_client();
+        let pool = client.semaphore("k", 4).ttl(secs(600));
+        pool.set_limit(1).await.unwrap();
+
+        pool.acquire().await.unwrap().release().await;
+        let _only = pool.acquire().await.unwrap();
+
+        assert!(pool.try_acquire().await.unwrap_err().is_busy());
     }
-    pool.set_limit(1).await.unwrap();
-    let late = pool.wait(Duration::from_millis(100));
-    until_async("a waiter has seen the new limit", async || {
-        late.acquire().await.unwrap_err().stored_limit() == Some(1)
-    })
-    .await;
-    assert!(tasks.try_join_next().is_none());
 }

@@ -228,5 +228,8 @@ fn fresh_grant(request: &AcquireRequest, mut fields: Fields<'_>) -> Result<Grant
         grant.last_fence = fields.fencing_token_other_than(fence.token())?;
         grant.waiting = fields.waiting()?;
     }
+    if !fields.is_empty() {
+        grant.lower_limit = Some(fields.amount()?);
+    }
     Ok(grant)
 }

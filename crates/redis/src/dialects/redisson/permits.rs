@@ -2,9 +2,9 @@
 //! their expiry times. A Fencelock token identifies one permit, or the first of several.
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Busy, ForceReleaseRequest, Forced, Holder, Inspection, Kind,
-    LimitSet, LockName, Mode, Moment, NotHeld, Proof, Refusal, ReleaseRequest, Released,
-    RenewRequest, Renewed, SetLimitRequest, Sharing, ShortenRequest, Shortened, Token,
+    AcquireRequest, Acquired, Busy, Fence, ForceReleaseRequest, Forced, Grant, Holder, Inspection,
+    Kind, LimitSet, LockName, Mode, Moment, NotHeld, Novelty, Proof, Refusal, ReleaseRequest,
+    Released, RenewRequest, Renewed, SetLimitRequest, Sharing, ShortenRequest, Shortened, Token,
 };
 use fencelock_store::{Capabilities, Hints, Modes, StoreResult, fork::Lazy};
 use redis::Value;
@@ -154,6 +154,12 @@ async fn attempt(
 
 fn decode(request: &AcquireRequest, value: &Value) -> Result<Acquired, DecodeError> {
     match split_code(value)? {
+        (b'g', [limit]) => {
+            let limit = amount(limit)?;
+            let mut grant = Grant::new(Fence::None, request.ttl.as_duration(), Novelty::Fresh);
+            grant.lower_limit = Some(limit).filter(|&limit| Some(limit) < request.mode.limit());
+            Ok(Acquired::Granted(grant))
+        }
         (b'l', [limit]) => {
             let limit = amount(limit)?;
             Ok(Acquired::Refused(Refusal::LimitDiffers { limit }))

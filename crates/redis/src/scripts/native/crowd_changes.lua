@@ -41,7 +41,7 @@ make_crowds = function()
     elseif letter == 'o' then
       return crowd.owner == mode.owner
     elseif letter == 'p' then
-      return crowd.used + mode.weight <= (crowd.limit or 0)
+      return crowd.used + mode.weight <= min(crowd.limit or 0, mode.limit)
     end
     return true
   end
@@ -57,10 +57,13 @@ make_crowds = function()
     return limit >= 1 and limit <= most
   end
 
-  -- The limit that is kept, where it is another than what a mode says.
+  -- The limit that is kept, where it rules out a mode.
   function crowds.other_limit(record, mode)
     local kept = record and record.kind == mode.kind and record.crowd and record.crowd.limit
-    return kept and (mode.limit ~= kept or mode.weight > kept) and kept or nil
+    if mode.letter == 'p' then
+      return kept and mode.weight > kept and kept or nil
+    end
+    return kept and mode.limit ~= kept and kept or nil
   end
 
   -- How long it takes at most until somebody who waits in this mode has reason to look, in us.

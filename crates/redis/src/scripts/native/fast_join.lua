@@ -60,7 +60,8 @@ local function fast_join(key, raw, is_hash, mode)
   local function admits(record)
     local MAX_SHARES = 1024
 
-    if record.kind ~= mode.kind or record.limit ~= mode.limit then
+    -- Only join.lua applies and reports a stored limit below the caller's.
+    if record.kind ~= mode.kind or record.limit < mode.limit then
       return false
     end
 

@@ -11,7 +11,8 @@
 -- Reply, one string: as in acquire.lua, and
 --   c            the name has as many holders as it can have
 --   i            so many can't be had: none, more than the limit, or more than there can be
---   o limit(10)  this limit is kept, and the mode names another
+--   o limit(10)  this limit is kept, and rules out the mode
+-- A grant of permits ends with the limit(10) that is kept, if that is below the mode's.
 -- What is open holds nothing: its grant has the fencing token that the last step had.
 -- When memory is full there is no new grant and no new place: where others hold the name, whoever
 -- wanted one hears b.
@@ -115,7 +116,9 @@ local function grant(fence, waiting_now)
   need(key, 'HDEL', 'HLEN', 'HMGET', 'HSET', 'PEXPIRE', 'SET')
   record.new = true
   local stored, refusal = pcall(store, key, record)
-  if stored then
+  if stored and mode.letter == 'p' and record.crowd.limit < mode.limit then
+    return granted(fence, waiting_now) .. format('%010.0f', record.crowd.limit)
+  elseif stored then
     return granted(fence, waiting_now)
   elseif not is_full_memory(refusal) then
     error(refusal)

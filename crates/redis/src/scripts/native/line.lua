@@ -332,8 +332,7 @@ local function pass_on(key, record, keep)
       drop(line, place.number, place.token)
     elseif keep == place.token then
       return record
-    elseif mode and (mode.letter == 'e' and crowds.fits(record, mode)
-      or crowds.other_limit(record, mode) and (mode.kind ~= 's' or mode.weight > record.crowd.limit)) then
+    elseif mode and (mode.letter == 'e' and crowds.fits(record, mode) or crowds.other_limit(record, mode)) then
       -- It is to ask: the latch is open, or what it waits for is not to be had any more.
       post(line, place.listener, 't' .. place.token)
       drop(line, place.number, place.token)

@@ -417,6 +417,10 @@ fn semaphore_grants_its_last_permit_and_no_more() {
             for weight in [1, 2] {
                 let is_fast = comparison.compare(&lock.stored(), Join { weight, ..PERMIT });
                 assert_eq!(is_fast, weight <= free, "{weight} of {lock:?}");
+
+                let lower = Join { weight, limit: LIMIT - 1, ..PERMIT };
+                let is_fast = comparison.compare(&lock.stored(), lower);
+                assert_eq!(is_fast, weight < free, "{weight} of {lock:?}, under a lower limit");
             }
             assert!(comparison.compare(&lock.stored(), leave(0)));
         }

@@ -145,7 +145,7 @@ fn modes() -> impl Strategy<Value = [Mode; MODES]> {
             permits(1),
             permits(2),
             permits(4),
-            permits(1),
+            Mode::Permits { permits: 1, limit: 2 },
             Mode::Permits { permits: 5, limit: 4 },
             Mode::Permits { permits: 5, limit: 5 },
         ],

@@ -38,7 +38,7 @@ async fn permits_are_acquired_and_released_once_per_token() {
     let sharing = busy.holder.sharing.expect("a semaphore");
     assert_eq!((sharing.used, sharing.limit), (3, Some(4)));
     assert!(busy.holder.remaining.is_some());
-    let other = acquire_permits(&store, 1, 5, one).await;
+    let other = acquire_permits(&store, 5, 5, one).await;
     let differs = fencelock_core::Refusal::LimitDiffers { limit: 4 };
     assert_eq!(other, Acquired::Refused(differs));
     assert!(is_granted(&acquire_permits(&store, 1, 4, one).await, Novelty::Fresh));

@@ -6,10 +6,10 @@
 --       7 'a' all who hold permits are in the set, 'o' only ours are
 --
 -- Reply: a list, a letter first
---   g                 taken
+--   g limit           taken, under the limit that is kept
 --   y ms              this token has them already, nothing changed; the time left
 --   b ms used limit   too few are free; when the next one ends in ms, -1 unknown
---   l limit           there is another limit
+--   l limit           the limit that is kept is too low
 --   f index type      something else is at the name
 --
 -- Atomic: all of it.
@@ -35,17 +35,18 @@ if redis.call('EXISTS', KEYS[1]) == 0 then
 end
 local free, used = tonumber(redis.call('GET', KEYS[1])), redis.call('ZCARD', KEYS[2])
 -- Where others hold permits that nobody counts, no limit can be compared.
-if ARGV[7] == 'a' and free + used ~= limit then
-  return { 'l', free + used }
+local kept = ARGV[7] == 'a' and free + used or limit
+if wanted > kept then
+  return { 'l', kept }
 end
-if free < wanted then
+if free < wanted or used + wanted > limit then
   check_writable('ZREM', KEYS[2], '')
   local first = redis.call('ZRANGE', KEYS[2], 0, 0, 'WITHSCORES')
-  return { 'b', first[2] and math.max(tonumber(first[2]) - now, 0) or -1, used, limit }
+  return { 'b', first[2] and math.max(tonumber(first[2]) - now, 0) or -1, used, kept }
 end
 redis.call('DECRBY', KEYS[1], wanted)
 for number = 0, wanted - 1 do
   redis.call('ZADD', KEYS[2], now + tonumber(ARGV[4]), permit(token, number))
 end
 wrote = true
-return { 'g' }
+return { 'g', kept }
