@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::{plan::Plan, result::AttemptResult};
+use super::{options::LockOptions, plan::Plan, result::AttemptResult};
 use crate::{
     engine::Context,
     guard::Guard,
-    telemetry::{Class, Span, Timer, Waiting},
+    telemetry::{Span, Timer, Waiting},
     types::{Error, ErrorKind, RetryAdvice},
 };
 
@@ -17,16 +17,19 @@ pub(crate) struct AcquireTrace {
     requests: u32,
     /// Set once the lock is found busy.
     waiting: Option<Waiting>,
+    /// Whether the wait limit is zero.
+    is_single_attempt: bool,
     ended: bool,
 }
 
 impl AcquireTrace {
-    pub(crate) fn begin(context: &Arc<Context>, plan: &Plan, class: Class) -> Self {
+    pub(crate) fn begin(context: &Arc<Context>, plan: &Plan, options: &LockOptions) -> Self {
         Self {
-            timer: Timer::begin(context.meter.of_class(class), &context.clock),
+            timer: Timer::begin(context.meter.of_class(options.class), &context.clock),
             span: Span::acquire(plan.names(), &context.display),
             requests: 0,
             waiting: None,
+            is_single_attempt: options.wait_limit().is_some_and(|limit| limit.is_zero()),
             ended: false,
         }
     }
@@ -50,6 +53,7 @@ impl AcquireTrace {
     pub(crate) fn waited(&mut self, result: Result<Guard, Error>) -> Result<Guard, Error> {
         match &result {
             Ok(guard) => self.granted(guard),
+            Err(error) if self.is_single_attempt && error.is_busy() => self.end("busy"),
             Err(error) => self.end(outcome_of(error)),
         }
         result

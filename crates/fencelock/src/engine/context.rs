@@ -473,6 +473,14 @@ impl Context {
         let _panicked = panic::catch_unwind(|| drop(turn));
     }
 
+    /// Logs and counts a loss that the store's reply to a release is the first to show.
+    pub(crate) fn report_late_loss(&self, cell: &LeaseCell, reason: LossReason) {
+        // The lease of a latch or barrier protects no work.
+        if cell.info.mode.kind().is_held() {
+            self.report_loss(cell, reason);
+        }
+    }
+
     /// Logs and counts a loss. Call this once per lease.
     pub(crate) fn report_loss(&self, cell: &LeaseCell, reason: LossReason) {
         cell.local.meter.get().lost(reason);

@@ -14,11 +14,7 @@ pub(crate) async fn check_released(
     parts: &[Held],
     error: impl FnOnce(LossReason) -> Error,
 ) -> Result<(), Error> {
-    let reason = match released {
-        Released::Held | Released::Unknown => return Ok(()),
-        Released::Taken => LossReason::Taken,
-        Released::Expired => LossReason::ExpiredAtStore,
-    };
+    let Some(reason) = released.loss() else { return Ok(()) };
 
     for part in parts {
         let by = part.context.timeouts().single(Moment::NEVER);

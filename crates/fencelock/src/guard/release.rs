@@ -29,6 +29,15 @@ pub enum Released {
 }
 
 impl Released {
+    /// Returns the loss that this result shows, if any.
+    pub(super) const fn loss(self) -> Option<LossReason> {
+        match self {
+            Self::Held | Self::Unknown => None,
+            Self::Taken => Some(LossReason::Taken),
+            Self::Expired => Some(LossReason::ExpiredAtStore),
+        }
+    }
+
     /// Combines the results for several parts.
     pub(crate) fn or_worse(self, other: Self) -> Self {
         let rank = |released: Self| match released {
@@ -95,7 +104,14 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
     }
 
     match result {
-        Ok(released) => Ok(with_earlier_loss(released, lost)),
+        Ok(released) => {
+            if lost.is_none()
+                && let Some(reason) = released.loss()
+            {
+                context.report_late_loss(cell, reason);
+            }
+            Ok(with_earlier_loss(released, lost))
+        }
         Err(error) => {
             tracing::warn!(
                 lock = %request.names, store = %context.display, %error,
@@ -226,13 +242,16 @@ pub(super) fn release_in_background(guard: &Guard) {
 
     let context = guard.context();
     let cell = guard.cell();
-    let ending = cell.releasing();
-    if matches!(ending, Ending::WasHeld | Ending::Expired(_)) {
-        context.keeper.push(Job::of_lease(cell));
-        context.keeper.remove(cell);
-    }
-
-    if let Ending::Expired(reason) = ending {
-        context.report_loss(cell, reason);
+    match cell.releasing() {
+        Ending::WasHeld => {
+            context.keeper.push(Job::of_dropped_guard(cell));
+            context.keeper.remove(cell);
+        }
+        Ending::Expired(reason) => {
+            context.keeper.push(Job::of_lease(cell));
+            context.keeper.remove(cell);
+            context.report_loss(cell, reason);
+        }
+        Ending::WasLost(_) | Ending::WasReleased => {}
     }
 }

@@ -45,7 +45,7 @@ impl<G> Queued<G> {
         check_can_enqueue(context, &plan)
             .map_err(|error| error.with_lock(plan.names(), &context.display))?;
 
-        let mut trace = AcquireTrace::begin(context, &plan, mutex.options.class);
+        let mut trace = AcquireTrace::begin(context, &plan, &mutex.options);
         let span = trace.span();
         let mut entry = QueueEntry::new(context, &plan);
         let mut wait = WaitState::new(context, &mutex.options, &plan, &mut trace);

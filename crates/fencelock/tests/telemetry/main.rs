@@ -6,8 +6,10 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod capture;
+mod late_loss;
 mod long_min_hold;
 mod long_wait;
+mod lower_limit;
 mod metric_docs;
 mod metric_values;
 mod metric_versions;

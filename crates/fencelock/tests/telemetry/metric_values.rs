@@ -48,7 +48,7 @@ async fn each_acquire_is_counted_once_by_outcome() {
     assert_eq!(acquired("outcomes", "busy"), 1.0);
     let error = mutex().wait(fencelock::Wait::Never).lock().await.unwrap_err();
     assert!(error.is_wait_expired(), "{error}");
-    assert_eq!(acquired("outcomes", "expired"), 1.0);
+    assert_eq!(acquired("outcomes", "busy"), 2.0, "a wait of zero is a single attempt");
     let waits = mutex();
     assert!(poll_once(waits.lock()).is_none(), "the wait is pending when it is dropped");
     assert_eq!(acquired("outcomes", "dropped"), 1.0);
@@ -82,6 +82,19 @@ async fn acquire_duration_includes_the_wait() {
     let labels = [("class", "waits"), STORE, ("outcome", "granted")];
     assert_eq!(value("fencelock_acquire_seconds_sum", &labels), 9.0);
     assert_eq!((waiters("waits"), contended("waits")), (0.0, 1.0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_that_reaches_its_limit_has_expired() {
+    scrape::install();
+    let client = fencelock::testing::TestStore::new().client();
+    let mutex = client.mutex("expires").class("expires");
+    let _guard = take(mutex.clone()).await;
+
+    mutex.wait(secs(1)).lock().await.unwrap_err();
+
+    let labels = [("class", "expires"), ("outcome", "expired")];
+    assert_eq!(value("fencelock_acquire_seconds_count", &labels), 1.0);
 }
 
 /// Covers waiters in the local queue, in the store's queue, with polling and with `enqueue`.

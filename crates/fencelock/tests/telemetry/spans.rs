@@ -50,7 +50,7 @@ async fn failed_acquire_records_its_outcome_and_no_token() {
     failure_of(others().try_lock().await);
     let spans = spans_of("span:held");
     let outcomes: Vec<&str> = spans.iter().map(|span| field(span, "outcome")).collect();
-    assert_eq!(outcomes, ["granted", "busy", "expired", "dropped", "unavailable"]);
+    assert_eq!(outcomes, ["granted", "busy", "busy", "dropped", "unavailable"]);
     let fenced = spans.iter().filter(|span| !field(span, "fencing").is_empty());
     assert_eq!(fenced.count(), 1);
     drop(guard);
