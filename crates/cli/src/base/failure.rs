@@ -3,6 +3,7 @@
 use std::error::Error as _;
 use std::fmt;
 
+use fencelock::admin::HolderView;
 use fencelock::store::StoreError;
 use rustix::process::Signal;
 
@@ -18,6 +19,8 @@ pub(crate) struct Failure {
     may_be_transient: bool,
     /// Whether the only problem is that the lock has another holder.
     is_skip: bool,
+    /// That holder, if it is known.
+    holder: Option<Box<HolderView>>,
     /// The signal to end this process with, in place of the code.
     signal: Option<Signal>,
 }
@@ -44,7 +47,14 @@ impl Failure {
 
     /// Creates a failure that has already been reported.
     pub(crate) fn silent(code: u8) -> Self {
-        Self { code, message: None, may_be_transient: false, is_skip: false, signal: None }
+        Self {
+            code,
+            message: None,
+            may_be_transient: false,
+            is_skip: false,
+            holder: None,
+            signal: None,
+        }
     }
 
     /// Creates a failure that `main` raises as `signal`, so that an enclosing script ends too.
@@ -54,9 +64,9 @@ impl Failure {
     }
 
     /// Marks an ordinary conflict. With `quiet`, one that counts as a success prints nothing.
-    pub(crate) fn into_skip(self, quiet: bool) -> Self {
+    pub(crate) fn into_skip(self, holder: Option<&HolderView>, quiet: bool) -> Self {
         let message = if quiet && self.code == 0 { None } else { self.message };
-        Self { message, is_skip: true, ..self }
+        Self { message, is_skip: true, holder: holder.cloned().map(Box::new), ..self }
     }
 
     /// Converts a library error, including its causes.
@@ -120,6 +130,10 @@ impl Failure {
 
     pub(crate) fn is_skip(&self) -> bool {
         self.is_skip
+    }
+
+    pub(crate) fn holder(&self) -> Option<&HolderView> {
+        self.holder.as_deref()
     }
 
     pub(crate) fn signal(&self) -> Option<Signal> {

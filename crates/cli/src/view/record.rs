@@ -117,7 +117,7 @@ pub(crate) struct EntryRecord {
 }
 
 impl HolderRecord {
-    fn of(view: &HolderView) -> Self {
+    pub(crate) fn of(view: &HolderView) -> Self {
         Self {
             host: view.host.clone(),
             pid: view.pid,

@@ -43,6 +43,20 @@ fn skip_is_silent_only_with_quiet_and_code_0() {
 }
 
 #[test]
+fn report_of_a_skipped_job_names_the_holder() {
+    let server = RedisServer::start();
+    let fixture = Fixture::on(&server);
+    let ran = job(&fixture, &["--cron", "--label=billing-7"], "true");
+    assert!(assert_report(&fixture, &ran, "ran", 0)["holder"].is_null());
+
+    let skipped = job(&fixture, &["--cron", "--label=billing-1"], "true");
+
+    let report = assert_report(&fixture, &skipped, "skipped", 0);
+    assert_eq!(report["holder"]["label"], "billing-7");
+    assert_eq!(report["holder"]["host"], report["host"]);
+}
+
+#[test]
 fn failures_are_printed_and_reported_as_unavailable() {
     let server = RedisServer::start();
     server.cli(&["RPUSH", "fencelock:job", "data"]);

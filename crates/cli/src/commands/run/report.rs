@@ -13,7 +13,7 @@ use crate::base::console::{Console, Level};
 use crate::base::failure::Failure;
 use crate::base::redact::{redact, shown_path};
 use crate::runner::Grant;
-use crate::view::{escape_invisible, millis, rfc3339};
+use crate::view::{HolderRecord, escape_invisible, millis, rfc3339};
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -82,6 +82,7 @@ struct Line {
     started_at: String,
     finished_at: String,
     error: Option<String>,
+    holder: Option<HolderRecord>,
 }
 
 /// A report that is due when the run ends.
@@ -134,6 +135,7 @@ impl<'a> Report<'a> {
             started_at: rfc3339(self.started_at),
             finished_at: rfc3339(SystemTime::now()),
             error: error.map(|message| redact(message).into_owned()),
+            holder: end.as_ref().err().and_then(Failure::holder).map(HolderRecord::of),
         };
 
         if let Err(error) = self.replace(&line) {
