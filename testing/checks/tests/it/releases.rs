@@ -1,6 +1,7 @@
 //! Checks the version and the fixtures against the release in `testing/released`.
 
 use std::{
+    fs,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -34,4 +35,12 @@ fn last_release_has_fixtures() {
     let release = last_release();
 
     assert!(testing().join("fixtures").join(&release).is_dir(), "{release} has no fixtures");
+}
+
+#[test]
+fn python_package_pins_the_command_line_of_its_own_version() {
+    let manifest = testing().join("../crates/python/pyproject.toml");
+    let pin = format!(r#"cli = ["fencelock-cli=={}"]"#, env!("CARGO_PKG_VERSION"));
+
+    assert!(fs::read_to_string(manifest).expect("it exists").contains(&pin), "expected {pin}");
 }
