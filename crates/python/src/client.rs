@@ -194,6 +194,29 @@ impl Client {
         })
     }
 
+    /// Returns an operation whose result is the fields of `fencelock.LimitChange`.
+    #[pyo3(name = "_start_set_limit")]
+    fn start_set_limit(
+        &self,
+        py: Python<'_>,
+        name: &Bound<'_, PyAny>,
+        limit: u32,
+    ) -> PyResult<Operation> {
+        let name = parse_name(name)?;
+        let session = self.session(py)?;
+
+        let set_limit = async move {
+            // A repeat after a timeout would report the new limit as the previous one.
+            session.client.warm_up_for(&name).await?;
+            session.client.semaphore(name, limit).set_limit(limit).await
+        };
+
+        Operation::new(py, set_limit, |py, change| {
+            let change = change.map_err(|failure| error::convert(py, &failure))?;
+            (change.before, change.used).into_py_any(py)
+        })
+    }
+
     /// Returns the client to the store that it used before the last test store.
     #[pyo3(name = "_restore")]
     fn restore(&self) {

@@ -31,7 +31,9 @@ pub(crate) fn convert(py: Python<'_>, error: &Error) -> PyErr {
     }
 
     let class = match error.kind() {
-        ErrorKind::Config if is_store_failure(error) => "Misconfigured",
+        ErrorKind::Config if is_store_failure(error) || error.stored_limit().is_some() => {
+            "Misconfigured"
+        }
         ErrorKind::Config => return PyValueError::new_err(message),
         ErrorKind::Busy | ErrorKind::WaitExpired => "Busy",
         ErrorKind::Denied => "Denied",
@@ -40,17 +42,23 @@ pub(crate) fn convert(py: Python<'_>, error: &Error) -> PyErr {
         _ if error.retry() == RetryAdvice::Later => "Unavailable",
         _ => "Error",
     };
-    let converted = new(py, class, &message);
 
-    let Some(holder) = error.holder() else { return converted };
-    let fields = match inspection::holder(py, holder) {
-        Ok(fields) => fields,
-        Err(failure) => return failure,
-    };
-    match converted.value(py).setattr("_holder", fields) {
-        Ok(()) => converted,
-        Err(failure) => failure,
+    let converted = new(py, class, &message);
+    if error.is_busy()
+        && let Err(failure) = describe_busy(converted.value(py), error)
+    {
+        return failure;
     }
+    converted
+}
+
+/// Sets the private attributes of `fencelock.Busy`.
+fn describe_busy(exception: &Bound<'_, PyAny>, error: &Error) -> PyResult<()> {
+    exception.setattr("_summary", error.summary())?;
+
+    let Some(holder) = error.holder() else { return Ok(()) };
+    let fields = inspection::holder(exception.py(), holder)?;
+    exception.setattr("_holder", fields)
 }
 
 /// Converts an error of `connect`, which checks its arguments without contacting the store.
@@ -79,14 +87,6 @@ fn message_with_causes(error: &Error) -> String {
 
 /// Returns the error's message, with other advice where the library's names a Rust method.
 fn describe(error: &Error) -> String {
-    if error.stored_limit().is_some() {
-        return format!(
-            "{}; use the same limit in all clients, or change it with the command `fencelock \
-             resize`",
-            error.summary()
-        );
-    }
-
     // The store's advice is part of this error's summary, so none of its text is used.
     if error.kind() == ErrorKind::CrossSlot
         && let Some(names) = error.names()

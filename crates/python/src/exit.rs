@@ -11,7 +11,7 @@ use std::{
 
 use pyo3::prelude::*;
 
-use crate::{caller::ThreadId, interruption, log, process::Process};
+use crate::{caller::ThreadId, interruption, log, metrics, process::Process};
 
 /// How long the exit waits for other threads to return from Python code.
 const LIMIT: Duration = Duration::from_secs(2);
@@ -53,7 +53,7 @@ pub(crate) fn guarded<T>(
     result.map(Some)
 }
 
-/// Waits for other threads to return from Python code, and logs the remaining warnings.
+/// Waits for other threads to return from Python code, and passes on the last samples and warnings.
 #[pyfunction]
 pub(crate) fn prepare_exit(py: Python<'_>) -> PyResult<()> {
     let process = Process::current(py);
@@ -71,5 +71,6 @@ pub(crate) fn prepare_exit(py: Python<'_>) -> PyResult<()> {
         py.detach(|| thread::sleep(Duration::from_millis(1)));
     }
 
+    metrics::flush(py)?;
     log::flush(py)
 }

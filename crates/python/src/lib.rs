@@ -16,6 +16,7 @@
 
 mod blocks;
 mod caller;
+mod candidate;
 mod client;
 mod dropped;
 mod error;
@@ -28,6 +29,7 @@ mod interruption;
 mod lease;
 mod lock;
 mod log;
+mod metrics;
 mod nesting;
 mod operation;
 mod options;
@@ -48,6 +50,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
 
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add("_release_at_exit", dropped::ReleaseAtExit)?;
+    module.add_class::<candidate::Candidate>()?;
     module.add_class::<client::Client>()?;
     module.add_class::<guard::Guard>()?;
     module.add_class::<lock::Lock>()?;
@@ -62,6 +65,9 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(statics::initialise, module)?)?;
     module.add_function(wrap_pyfunction!(password::take, module)?)?;
     module.add_function(wrap_pyfunction!(log::flush, module)?)?;
+    module.add_function(wrap_pyfunction!(metrics::describe, module)?)?;
+    module.add_function(wrap_pyfunction!(metrics::add_exporter, module)?)?;
+    module.add_function(wrap_pyfunction!(metrics::flush_announced, module)?)?;
     module.add_function(wrap_pyfunction!(exit::prepare_exit, module)?)?;
 
     log::subscribe();

@@ -23,7 +23,7 @@ use pyo3::prelude::*;
 use tokio::runtime::Handle;
 
 use crate::{
-    caller, error, exit, gevent, log,
+    caller, error, exit, gevent, log, metrics,
     package::Package,
     password,
     platform::{self, Descriptor, Socket},
@@ -216,6 +216,7 @@ impl Operation {
     /// Takes the result of a complete operation.
     fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         log::flush(py)?;
+        metrics::flush(py)?;
 
         let task = self.task(py)?;
         let output = locked(&task.state).output.take();

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use fencelock::{FencingToken, Wait};
+use fencelock::{Election, FencingToken, Wait};
 use pyo3::prelude::*;
 
 use crate::nesting::Mode;
@@ -54,6 +54,16 @@ impl Options {
             Some(false) => Mode::Write,
             None => Mode::Exclusive,
         }
+    }
+
+    /// Applies the options that an election has.
+    pub(crate) fn apply_to_election(&self, election: Election) -> Election {
+        // Like a Python lock, this also works in the dialects that have no fencing tokens.
+        let mut election = election.allow_unfenced().ttl(Duration::from_secs_f64(self.ttl));
+        for (key, value) in &self.metadata {
+            election = election.metadata(key, value);
+        }
+        election
     }
 
     pub(crate) fn on_failure(&self) -> OnFailure {

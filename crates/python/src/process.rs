@@ -11,7 +11,10 @@ use fencelock::store::rt::{self, IgnorePoison};
 use pyo3::Python;
 use tokio::runtime::{Builder, Handle};
 
-use crate::{caller, dropped::Dropped, exit::Exit, log::Log, operation::Notifiers, password};
+use crate::{
+    caller, dropped::Dropped, exit::Exit, log::Log, metrics::Samples, operation::Notifiers,
+    password,
+};
 
 static FIRST: OnceLock<Process> = OnceLock::new();
 
@@ -21,6 +24,7 @@ pub(crate) struct Process {
     id: u32,
     runtime: OnceLock<Handle>,
     pub(crate) log: Log,
+    pub(crate) samples: Samples,
     pub(crate) exit: Exit,
     pub(crate) dropped: Dropped,
     pub(crate) notifiers: Notifiers,

@@ -29,7 +29,8 @@ SECTIONS = {
     "Django": ["django.fenced", "django.fenced_all"],
     "SQLAlchemy": ["sqlalchemy.fenced", "sqlalchemy.fenced_all"],
     "Exceptions": ERRORS,
-    "Holders and waiters": ["Holder", "Waiter", "Details"],
+    "Holders and waiters": ["Holder", "Waiter", "Details", "LimitChange"],
+    "Metrics": ["metrics.use_prometheus", "metrics.use_opentelemetry"],
     "Testing": ["testing.TestStore"],
 }
 NAMES = [name for names in SECTIONS.values() for name in names]

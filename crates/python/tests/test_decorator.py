@@ -388,3 +388,28 @@ async def main() -> None:
     locks.locked("a", if_busy="{if_busy}", progress_within=5)  # type: ignore[call-overload]
 """
     assert "Success" in run([sys.executable, "-m", "mypy", "--strict", "-c", source], cwd=tmp_path)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_skip_logs_the_lock_and_its_holder(
+    other: fencelock.Client, url: str, name: str, is_async: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "fencelock")
+    decorator = other.locked(name, if_busy="skip")
+
+    async def job() -> str:
+        return "ran"
+
+    call = (lambda: asyncio.run(decorator(job)())) if is_async else decorator(lambda: "ran")
+    assert call() == "ran"
+    assert not caplog.records
+
+    with fencelock.connect(url, label="billing-7", request_timeout=LIMIT) as rival:
+        held = rival.lock(name).acquire()
+        assert call() is None
+        held.release()
+
+    [record] = caplog.records
+    assert record.levelname == "INFO"
+    assert name in record.message
+    assert "billing-7" in record.message

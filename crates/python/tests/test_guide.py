@@ -1,9 +1,11 @@
 """Runs the examples in the documentation, and compares the stubs with the native module."""
 
+import inspect
 import re
 import runpy
 import subprocess
 import sys
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -25,7 +27,7 @@ from servers import Redis, redis_server
 from support import COMMAND_LINE, LIMIT, eventually, run, started, waiting
 
 # The others have their own tests, because most are only parts of a project.
-PROGRAMS = [it for it in EXAMPLES if not re.search("Account|LockName|from leader", it)]
+PROGRAMS = [it for it in EXAMPLES if not re.search("Account|LockName|from scheduler", it)]
 
 
 def marks_for(example: str) -> list[pytest.MarkDecorator]:
@@ -38,6 +40,25 @@ def marks_for(example: str) -> list[pytest.MarkDecorator]:
 def test_example_runs(example: str, server: Redis, tmp_path: Path) -> None:
     output = run([sys.executable, save(example, server, tmp_path)], cwd=tmp_path)
     assert "None" not in output
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        fencelock.Client.leader,
+        fencelock.Client.leader_async,
+        fencelock.Client.set_limit,
+        fencelock.metrics.use_opentelemetry,
+        fencelock.metrics.use_prometheus,
+    ],
+)
+def test_docstring_example_runs(function: Callable[..., object], tmp_path: Path) -> None:
+    [example] = re.findall(r"^```python\n(.*?)^```", inspect.getdoc(function), re.M | re.S)
+    example = example.replace("sqlite:locks.db", "memory:")  # Windows has no SQLite store.
+
+    output = run([sys.executable, "-c", example], cwd=tmp_path)
+
+    assert re.search(r"term \d|exporting|fencelock_hold_seconds", output)
 
 
 def test_readme_opens_with_the_first_example_of_the_guide() -> None:
@@ -277,8 +298,7 @@ def test_locks_in_fastapi_dependencies(tmp_path: Path) -> None:
 
 def test_leader_gives_way_when_revoked(tmp_path: Path) -> None:
     with redis_server() as server, fencelock.connect(server.url, request_timeout=LIMIT) as locks:
-        example = example_with("def lead").replace("wait=5", f"wait={LIMIT}")
-        example += "start_leader()\nthreading.Event().wait()"
+        example = example_with("def schedule") + 'locks.leader("scheduler", schedule)'
         command = [sys.executable, save(example, server, tmp_path)]
         with started(command) as first:
             term = int(first.stdout.readline().split()[-1])

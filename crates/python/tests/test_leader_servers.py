@@ -1,4 +1,4 @@
-"""Runs the manual's leader recipe under gunicorn and uvicorn, through a reload and a stop."""
+"""Runs the manual's leader under gunicorn and uvicorn, through a reload and a stop."""
 
 import signal
 import socket
@@ -9,26 +9,34 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from examples import example_with, replace_once, save
+from examples import example_with, save
 from servers import redis_server
-from support import LIMIT, LONG_TTL, eventually, started, waiting
+from support import LIMIT, eventually, started, waiting
 
 pytestmark = pytest.mark.needs_extended
 
-# Stands for the work, and records each process that campaigns or leads.
+# Stands for the work, and records each process that campaigns or leads. With this TTL, the lock
+# changes hands only if it is released.
 WORK = """
 import os
+
+from support import LONG_TTL
 
 def print(*_):
     open(f"led-{os.getpid()}", "w").close()
 
-def lead(locks, stop, campaign=lead):
-    open(f"started-{os.getpid()}", "w").close()
-    campaign(locks, stop)
+def recording(campaign):
+    def record(*args, **options):
+        open(f"started-{os.getpid()}", "w").close()
+        return campaign(*args, **options, ttl=LONG_TTL)
+    return record
+
+locks.leader = recording(locks.leader)
+locks.leader_async = recording(locks.leader_async)
 """
 
 WSGI_APP = """
-import leader
+import scheduler
 
 def app(environ, respond):
     respond("200 OK", [])
@@ -38,17 +46,14 @@ def app(environ, respond):
 PATCH = "from gevent import monkey; monkey.patch_all()"
 
 
-def check_leadership(folder: Path, server: str, *options: str) -> None:
+def check_leadership(folder: Path, module: str, server: str, *options: str) -> None:
     """Serves `web:app`. A worker must lead, a new one after a reload, and none after a stop."""
-    # With this TTL, the lock changes hands only if it is released.
-    recipe = replace_once(example_with("def lead"), "ttl=10", f"ttl={LONG_TTL}")
-
     with (
         redis_server() as store,
         fencelock.connect(store.url, request_timeout=LIMIT) as locks,
         socket.create_server(("127.0.0.1", 0)) as listener,
     ):
-        Path(save(recipe + WORK, store, folder)).rename(folder / "leader.py")
+        Path(save(module + WORK, store, folder)).rename(folder / "scheduler.py")
         descriptor = listener.fileno()
         bind = {"gunicorn": f"--bind=fd://{descriptor}", "uvicorn": f"--fd={descriptor}"}
         command = [sys.executable, "-m", server, bind[server], "--workers=2", *options, "web:app"]
@@ -80,7 +85,8 @@ def check_leadership(folder: Path, server: str, *options: str) -> None:
 
             master.terminate()
             master.wait(LIMIT)
-            assert locks.inspect("scheduler") is None
+            # A cancelled leader keeps its lock for a second.
+            eventually(lambda: locks.inspect("scheduler") is None)
 
 
 @pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
@@ -89,18 +95,24 @@ def test_gunicorn_worker_leads(worker: str, options: list[str], tmp_path: Path) 
     (tmp_path / "gunicorn.conf.py").write_text(example_with("post_worker_init"))
     (tmp_path / "web.py").write_text(WSGI_APP)
 
-    check_leadership(tmp_path, "gunicorn", f"--worker-class={worker}", *options)
+    check_leadership(
+        tmp_path, example_with("def schedule"), "gunicorn", f"--worker-class={worker}", *options
+    )
 
 
 def test_gunicorn_worker_leads_if_gevent_has_patched_the_master(tmp_path: Path) -> None:
     (tmp_path / "gunicorn.conf.py").write_text(example_with("post_worker_init"))
     (tmp_path / "web.py").write_text(PATCH + WSGI_APP)
 
-    check_leadership(tmp_path, "gunicorn", "--worker-class=gevent", "--preload")
+    check_leadership(
+        tmp_path, example_with("def schedule"), "gunicorn", "--worker-class=gevent", "--preload"
+    )
 
 
 def test_uvicorn_worker_leads(tmp_path: Path) -> None:
-    (tmp_path / "web.py").write_text(example_with("def lifespan") + 'app.get("/")(lambda: None)')
+    (tmp_path / "web.py").write_text('from scheduler import app\napp.get("/")(lambda: None)')
 
     # On a busy machine, uvicorn would replace a worker that is slow to start.
-    check_leadership(tmp_path, "uvicorn", f"--timeout-worker-healthcheck={LIMIT}")
+    check_leadership(
+        tmp_path, example_with("def lifespan"), "uvicorn", f"--timeout-worker-healthcheck={LIMIT}"
+    )

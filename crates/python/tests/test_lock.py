@@ -101,8 +101,8 @@ def test_semaphore_admits_up_to_its_limit(locks: Client, other: Client, name: st
                 3,
                 3,
             )
-        with pytest.raises(ValueError, match="stored limit is 3"):
-            other.semaphore(name, 4).try_acquire()
+        with pytest.raises(fencelock.Misconfigured, match="stored limit is 3"):
+            other.semaphore(name, 4, permits=4).try_acquire()
         with pytest.raises(fencelock.Error, match="in use as a semaphore"):
             other.lock(name).try_acquire()
     assert locks.inspect(name) is None

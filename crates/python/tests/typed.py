@@ -1,12 +1,14 @@
-"""Checks under `mypy --strict` that `run_in_thread` keeps its function's types. This is never run.
+"""Checks under `mypy --strict` that methods keep the types of their work. This is never run.
 
 Each `type: ignore` marks a call that must be refused, because an unused one is an error.
 """
 
+import threading
+
 from asgiref.sync import sync_to_async
 from typing_extensions import assert_type
 
-from fencelock import Guard, Lock
+from fencelock import Client, Guard, Lock
 
 
 def describe(held: Guard, pk: int, unit: str = "EUR") -> str:
@@ -22,3 +24,13 @@ async def accepted(lock: Lock) -> None:
 async def refused(lock: Lock) -> None:
     await lock.run_in_thread(describe)  # type: ignore[arg-type]
     await lock.run_in_thread(describe, "1")  # type: ignore[arg-type]
+
+
+async def leaders(locks: Client, stop: threading.Event) -> None:
+    async def work(held: Guard) -> str:
+        return "done"
+
+    assert_type(locks.leader("scheduler", lambda held: held.is_valid), bool)
+    assert_type(locks.leader("scheduler", lambda held: held.is_valid, stop=stop), bool | None)
+    assert_type(await locks.leader_async("scheduler", work), str)
+    assert_type(locks.set_limit("exports", 6).before, int | None)

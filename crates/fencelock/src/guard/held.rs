@@ -167,6 +167,12 @@ impl Held {
         self.cell.local.is_revoked()
     }
 
+    /// Makes this holder see a revocation without any request, for a binding that stops a leader.
+    #[doc(hidden)]
+    pub fn revoke_locally(&self) {
+        self.cell.set_revoked();
+    }
+
     /// Waits until a client [requests a release](crate::Client::revoke). Work that can stop early
     /// should select on this.
     ///

@@ -15,6 +15,7 @@ import opcode
 import sys
 
 from . import _arguments, _log, _loops, _native, _password
+from . import metrics as metrics
 from . import testing as testing
 from ._client import Client, connect
 from ._errors import (
@@ -28,7 +29,7 @@ from ._errors import (
     Unavailable,
     Unsupported,
 )
-from ._holder import Details, Holder, Waiter
+from ._holder import Details, Holder, LimitChange, Waiter
 from ._lock import Guard, Lock, RwLock
 from ._native import __version__
 
@@ -42,6 +43,7 @@ __all__ = [
     "Error",
     "Guard",
     "Holder",
+    "LimitChange",
     "Lock",
     "Lost",
     "Misconfigured",

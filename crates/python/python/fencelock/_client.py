@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import threading
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, overload
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, overload
 
-from . import _arguments, _holder, _loops, _native
+from . import _arguments, _holder, _leader, _loops, _native
 from ._arguments import Duration, Settings
 from ._decorator import Decorator, LockingDecorator, Name, SkippingDecorator
-from ._holder import Details, Holder
+from ._holder import Details, Holder, LimitChange
 from ._lock import Guard, Lock, RwLock
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
+
+T = TypeVar("T")
 
 _JOINED_URLS = (
     "one string seems to contain several URLs; pass a quorum as a list with one URL for each "
@@ -133,6 +136,7 @@ class Client(_native.Client):
     - `Client.lock` and `Client.lock_all` return a mutex on one name, or on several at once.
     - `Client.rwlock` and `Client.semaphore` return locks that several holders can share.
     - `Client.locked` makes a function or coroutine run under a mutex.
+    - `Client.leader` runs work in one of several processes, and in another if that one fails.
     - `Client.inspect` and `Client.details` describe a lock's holders and waiters.
 
     Threads, event loops and child processes can share a client, and a copy is the same client.
@@ -302,8 +306,13 @@ class Client(_native.Client):
     ) -> Lock:
         """Returns a lock on `permits` of a semaphore's `limit` permits, without acquiring it.
 
-        All clients must use the same limit. Permits have no fencing token. The other arguments are
-        those of `lock`, but `hold_after_cancel` applies only to a holder of all the permits.
+        The store keeps the first caller's limit, and grants a request while it fits both that limit
+        and the caller's own. To lower the limit, deploy the new one. To raise it, also call
+        `set_limit`. Until then, each process logs one warning, and a request for more permits than
+        the stored limit raises `Misconfigured`.
+
+        Permits have no fencing token. The other arguments are those of `lock`, but
+        `hold_after_cancel` applies only to a holder of all the permits.
         """
         size = (_arguments.count("limit", limit), _arguments.count("permits", permits))
         options = _arguments.options(
@@ -317,6 +326,152 @@ class Client(_native.Client):
             metadata=metadata,
         )
         return Lock(self, name, options._replace(semaphore=size))
+
+    def set_limit(self, name: str | bytes, limit: int) -> LimitChange:
+        """Sets a semaphore's stored limit, like `fencelock resize`.
+
+        ```python
+        import fencelock
+
+        locks = fencelock.connect("sqlite:locks.db")
+        locks.set_limit("exports", 6)
+
+        with locks.semaphore("exports", 6, permits=5):
+            print("exporting")
+        ```
+
+        Every caller also applies the limit that it gave to `semaphore`. Permits that are held stay
+        valid, and waiters keep their places, unless they ask for more permits than the new limit.
+        The store forgets the limit ten minutes after the name's last use.
+
+        Raises:
+            Unavailable: The limit may or may not have changed. The call is safe to repeat.
+            Unsupported: The store or dialect cannot change a limit.
+        """
+        change = self._start_set_limit(name, _arguments.count("limit", limit))
+        return LimitChange(*change.run())
+
+    async def set_limit_async(self, name: str | bytes, limit: int) -> LimitChange:
+        """Works like `set_limit`."""
+        change = self._start_set_limit(name, _arguments.count("limit", limit))
+        return LimitChange(*await _loops.run(change))
+
+    @overload
+    def leader(
+        self,
+        name: str | bytes,
+        work: Callable[[Guard], T],
+        *,
+        ttl: Duration = ...,
+        metadata: Mapping[str, str] | None = ...,
+        stop: None = ...,
+    ) -> T: ...
+    @overload
+    def leader(
+        self,
+        name: str | bytes,
+        work: Callable[[Guard], T],
+        *,
+        ttl: Duration = ...,
+        metadata: Mapping[str, str] | None = ...,
+        stop: threading.Event | None,
+    ) -> T | None: ...
+    def leader(
+        self,
+        name: str | bytes,
+        work: Callable[[Guard], T],
+        *,
+        ttl: Duration = 30,
+        metadata: Mapping[str, str] | None = None,
+        stop: threading.Event | None = None,
+    ) -> T | None:
+        """Stands for election, and calls `work(held)` on this thread whenever this process leads.
+
+        ```python
+        import threading
+
+        import fencelock
+
+        locks = fencelock.connect("sqlite:locks.db")
+        stop = threading.Event()
+
+
+        def schedule(held: fencelock.Guard) -> None:
+            while not held.wait_revoked(timeout=1):  # True after a loss, a revocation or `stop`.
+                print("scheduling in term", held.fencing_token)
+                stop.set()  # A real program does this when it shuts down.
+
+
+        locks.leader("scheduler", schedule, stop=stop)
+        ```
+
+        The leader holds the mutex `name`, so `fencelock elect` and Rust's `Election` can stand too.
+        A loss cannot interrupt the work, which must watch its guard as the example does. A paused
+        leader can still overlap with its successor, so fence its writes.
+
+        When the work ends, the process resigns. What follows depends on the term:
+
+        - If the term was lost, or the work returned after a revocation, the process stands again,
+          so `work` must be safe to repeat. An exception from a lost term is only logged.
+        - Otherwise, the call returns the work's result or raises its exception.
+
+        Until the store has served this client, its errors are raised. Afterwards they are logged
+        and retried. Ctrl-C ends the call.
+
+        Args:
+            name: The election's name.
+            work: A synchronous function that takes the guard.
+            ttl: How long a dead leader delays its successor.
+            metadata: Text that describes the leader, such as its address, which `inspect` returns.
+            stop: Once this is set, a standby returns `None`. A leader sees a revocation, keeps its
+                lock until the work ends, and does not stand again.
+
+        Raises:
+            Lost: The work returned, but only the release found that the term had been lost.
+            Closed: The client was closed. `Lock` lists the other errors of an acquire.
+        """
+        candidate = _native.Candidate(self, name, _arguments.leader_options(ttl, metadata))
+        return _leader.lead(candidate, work, stop)
+
+    async def leader_async(
+        self,
+        name: str | bytes,
+        work: Callable[[Guard], Awaitable[T]],
+        *,
+        ttl: Duration = 30,
+        metadata: Mapping[str, str] | None = None,
+    ) -> T:
+        """Works like `leader`, but awaits the work, and is stopped by cancellation.
+
+        ```python
+        import asyncio
+
+        import fencelock
+
+        locks = fencelock.connect("sqlite:locks.db")
+
+
+        async def schedule(held: fencelock.Guard) -> None:
+            while not await held.wait_revoked_async(timeout=1):
+                print("scheduling in term", held.fencing_token)
+
+
+        async def main() -> None:
+            candidate = asyncio.create_task(locks.leader_async("scheduler", schedule))
+            await asyncio.sleep(2)  # A real program serves its requests here.
+            candidate.cancel()
+            await asyncio.wait([candidate])
+
+
+        asyncio.run(main())
+        ```
+
+        Each term runs in a task of its own, as if in `async with`, so a loss cancels the work.
+        Cancelling the call cancels the work too, and waits for it. The successor is then elected a
+        second later, as `Lock` describes for interrupted work.
+        """
+        candidate = _native.Candidate(self, name, _arguments.leader_options(ttl, metadata))
+        return await _leader.lead_async(candidate, work)
 
     @overload
     def locked(
@@ -369,8 +524,9 @@ class Client(_native.Client):
                 name. A call raises `TypeError` if a field can print differently for the same thing,
                 as a set, a model or a mutable dataclass can.
             if_busy: `"wait"` waits, `"raise"` raises `Busy`, and `"skip"` returns `None`. The last
-                two make one attempt unless `wait` is given. An outage raises `Unavailable`, unless
-                it begins in about the last 1.5 s of a wait for a busy lock.
+                two make one attempt unless `wait` is given. A skip logs the lock and its holder at
+                `INFO`. An outage raises `Unavailable`, unless it begins in about the last 1.5 s of
+                a wait for a busy lock.
             options: Those of `lock`, except `progress_within`, which needs the guard.
         """
         if not isinstance(name, (str, bytes)) and not callable(name):

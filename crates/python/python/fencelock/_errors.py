@@ -22,6 +22,8 @@ class Busy(Error):
     """The wait limit expired while another holder had the lock."""
 
     _holder: dict[str, Any] | None = None
+    _summary: str = ""
+    """The message, without its advice."""
 
     @property
     def holder(self) -> Holder | None:
@@ -69,8 +71,9 @@ class Denied(Error):
 class Misconfigured(Error, ValueError):
     """The store cannot be used with this client's settings.
 
-    For example, its database does not exist, or its certificate is not trusted. The same call may
-    succeed once an operator has corrected that. This is also a `ValueError`.
+    For example, its database does not exist, its certificate is not trusted, or a semaphore's
+    stored limit is below the requested permits. The same call may succeed once an operator has
+    corrected that. This is also a `ValueError`.
     """
 
 

@@ -1,4 +1,4 @@
-"""The descriptions of a lock's holders and waiters."""
+"""The descriptions of a lock's holders, waiters and limit."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -62,6 +62,16 @@ class Details:
     """The length of the whole queue."""
     limit: int | None
     """A semaphore's stored limit, even if it has no holders."""
+
+
+@dataclass(frozen=True)
+class LimitChange:
+    """The result of `Client.set_limit`."""
+
+    before: int | None
+    """The previous limit, or `None` if the store had none."""
+    used: int
+    """The number of permits that are held, which can exceed a lowered limit."""
 
 
 def details(fields: dict[str, Any]) -> Details:

@@ -1,6 +1,6 @@
 """Logs the native module's warnings while the program waits or works.
 
-The same thread passes on its requests for a password.
+The same thread passes on its measurements, and its requests for a password.
 """
 
 import _thread
@@ -17,6 +17,8 @@ _running: dict[int, _thread.LockType] = {}
 """By process, a lock that the thread holds until it ends."""
 _logging = _thread.RLock()
 """Held while the thread runs handlers."""
+exporting = _thread.RLock()
+"""Held while any thread exports metrics."""
 _watchers: list[object] = []
 
 
@@ -36,6 +38,8 @@ def forward_warnings(descriptor: int) -> None:
 
 def pause_for_forks() -> None:
     """Keeps a child from inheriting a lock that a handler holds, such as that of `sys.stderr`."""
+    # The newest hook runs first, so a fork takes these in the same order as the thread.
+    _platform.hold_during_forks(exporting, timeout=2)
     _platform.hold_during_forks(_logging, timeout=2)
 
 
@@ -46,6 +50,11 @@ def prepare_exit() -> None:
         running.acquire(timeout=1)
 
 
+def _flush() -> None:
+    _native.flush_metrics()
+    _native.flush_warnings()
+
+
 def _run(descriptor: int, running: _thread.LockType) -> None:
     with suppress(OSError):
         while _platform.read_wakeups(descriptor):
@@ -54,7 +63,7 @@ def _run(descriptor: int, running: _thread.LockType) -> None:
             time.sleep(0.05)
             try:
                 with _logging:
-                    _native.flush_warnings()
+                    _flush()
             except Exception:
                 traceback.print_exc()
     running.release()
@@ -71,7 +80,7 @@ def _watch_on_hub(descriptor: int) -> None:
         # A forked child inherits the watcher, and must leave its parent's socket alone.
         if os.getpid() == pid and _platform.read_wakeups(descriptor, was_reported=True):
             _password.serve()
-            gevent.spawn(_native.flush_warnings)
+            gevent.spawn(_flush)
         else:
             watcher.stop()
 

@@ -35,6 +35,10 @@ if sys.platform != "win32":
             after_in_child=lock._at_fork_reinit,  # type: ignore[attr-defined]
         )
 
+    def after_fork(callback: Callable[[], None]) -> None:
+        """Calls `callback` in each forked child."""
+        os.register_at_fork(after_in_child=callback)
+
 else:
     import _socket
     import socket
@@ -80,6 +84,9 @@ else:
 
     def hold_during_forks(lock: _thread.RLock, timeout: float) -> None:
         """Does nothing, because Windows cannot fork."""
+
+    def after_fork(callback: Callable[[], None]) -> None:
+        """Does nothing, for the same reason."""
 
     def _poll(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) -> None:
         """Keeps Ctrl-C and the clean-up after it working.

@@ -12,6 +12,7 @@
 //!
 //! Campaigns use `strict_fifo`, so each candidate has its own entry in the store's queue.
 
+mod campaigns;
 mod lead;
 mod leadership;
 mod observe;
@@ -19,8 +20,9 @@ mod observe;
 use std::{fmt, future::Future, ops::ControlFlow, time::Duration};
 
 #[cfg(feature = "blocking")]
-pub(crate) use self::lead::{Campaigns, Term};
+pub(crate) use self::lead::Term;
 pub use self::{
+    campaigns::Campaigns,
     leadership::{Leadership, Leading},
     observe::{Leader, Observation, Observed},
 };

@@ -1,0 +1,73 @@
+"""Exports the metrics of every client in the process, under the names that the Rust library uses.
+
+Nothing is measured until you call one of these functions. A second call does nothing.
+"""
+
+import functools
+
+from . import _exporters
+
+__all__ = ["use_opentelemetry", "use_prometheus"]
+
+
+def use_prometheus() -> None:
+    """Adds the metrics to the default registry of `prometheus_client`.
+
+    ```python
+    import prometheus_client
+
+    import fencelock
+
+    fencelock.metrics.use_prometheus()
+
+    with fencelock.connect("sqlite:locks.db").lock("report"):
+        pass
+    print(prometheus_client.generate_latest().decode())
+    ```
+
+    A forked child counts from zero. In multiprocess mode, `fencelock_waiters` is the sum of all
+    live processes, so call `prometheus_client.multiprocess.mark_process_dead` when a worker exits.
+
+    Raises:
+        ImportError: The library is missing. Install `fencelock[prometheus]`.
+    """
+    _start("prometheus")
+
+
+def use_opentelemetry() -> None:
+    """Reports the metrics to OpenTelemetry's global meter provider.
+
+    ```python
+    from opentelemetry import metrics
+    from opentelemetry.sdk.metrics import MeterProvider
+    from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+
+    import fencelock
+
+    reader = InMemoryMetricReader()
+    metrics.set_meter_provider(MeterProvider(metric_readers=[reader]))
+    fencelock.metrics.use_opentelemetry()
+
+    with fencelock.connect("sqlite:locks.db").lock("report"):
+        pass
+    print(reader.get_metrics_data().to_json())
+    ```
+
+    You can set the provider before or after this call. Set it in each worker after the fork,
+    because a provider that a child inherits also has the parent's totals.
+
+    Raises:
+        ImportError: The library is missing. Install `fencelock[opentelemetry]`.
+    """
+    _start("opentelemetry")
+
+
+@functools.cache
+def _start(library: str) -> None:
+    try:
+        exporter = _exporters.BY_EXTRA[library]()
+    except ModuleNotFoundError as error:
+        message = f"{error}; install it with `pip install 'fencelock[{library}]'`"
+        raise ModuleNotFoundError(message, name=error.name) from None
+
+    _exporters.start(exporter)

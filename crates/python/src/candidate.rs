@@ -1,0 +1,123 @@
+//! The native half of `Client.leader`: one candidate's campaigns, and the request to stop them.
+
+use std::{
+    pin::pin,
+    sync::{Arc, Mutex},
+};
+
+use fencelock::{Error, Held, election::Campaigns, sync::Names};
+use pyo3::prelude::*;
+use tokio::sync::SetOnce;
+
+use crate::{
+    client::{Client, Session, parse_name},
+    error,
+    guard::Guard,
+    lease::{self, Unclaimed},
+    nesting::{self, Key, Mode},
+    operation::Operation,
+    options::{OnFailure, Options},
+    process::{Local, Process, locked},
+    site,
+};
+
+#[pyclass(frozen, module = "fencelock._native")]
+pub(crate) struct Candidate {
+    key: Key,
+    state: Local<Arc<State>>,
+}
+
+struct State {
+    session: Arc<Session>,
+    campaigns: tokio::sync::Mutex<Campaigns>,
+    stopped: SetOnce<()>,
+    /// The latest term. The GIL orders its start and a stop, so a stop cannot miss it.
+    term: Mutex<Option<Held>>,
+}
+
+impl State {
+    /// Waits until this candidate is elected, or returns `None` once it is stopped.
+    async fn campaign(&self) -> Result<Option<Unclaimed>, Error> {
+        let mut campaigns = self.campaigns.lock().await;
+        loop {
+            let stopped = pin!(async { *self.stopped.wait().await });
+            let Some(guard) = campaigns.won_before(stopped).await? else { return Ok(None) };
+
+            // This fails only if the term has already been lost.
+            if let Ok(grant) = lease::hold(guard).await {
+                return Ok(Some(grant));
+            }
+        }
+    }
+}
+
+#[pymethods]
+impl Candidate {
+    #[new]
+    #[expect(clippy::needless_pass_by_value, reason = "PyO3 extracts an owned value")]
+    fn new(client: &Client, name: &Bound<'_, PyAny>, options: Options) -> PyResult<Self> {
+        let py = name.py();
+        let name = parse_name(name)?;
+        let session = client.session(py)?;
+        let election = options.apply_to_election(session.client.election(name.clone()));
+
+        let key = Key {
+            store: Arc::clone(&client.store),
+            names: Names::one(name),
+            mode: Mode::Exclusive,
+        };
+        let state = State {
+            session,
+            campaigns: Campaigns::unsupervised(&election).into(),
+            stopped: SetOnce::new(),
+            term: Mutex::default(),
+        };
+        Ok(Self { key, state: Local::new(Process::current(py), Arc::new(state)) })
+    }
+
+    /// Returns an operation whose result is a guard of the class `kind`, or `None` after `stop`.
+    fn start_campaign(
+        &self,
+        py: Python<'_>,
+        kind: Py<PyAny>,
+        task: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Operation> {
+        let Some(state) = self.state.get().cloned() else {
+            let message = "the candidate belongs to the parent of this forked process";
+            return Err(error::new(py, "Closed", message));
+        };
+
+        nesting::check(py, &self.key, true, task)?;
+        if task.is_none() {
+            nesting::check_tasks(py, &self.key)?;
+        }
+
+        let key = self.key.clone();
+        let origin = site::line(py, 1)?;
+        let campaign = async move { (state.campaign().await, state) };
+
+        Operation::new(py, campaign, move |py, (won, state)| {
+            let won = won.map_err(|failure| error::convert(py, &failure))?;
+            let Some(grant) = won.filter(|_| !state.stopped.initialized()) else {
+                return Ok(py.None());
+            };
+            *locked(&state.term) = Some(grant.view().clone());
+
+            let guard =
+                state.session.guard(kind.bind(py), key, grant, origin, OnFailure::DEFAULT)?;
+            // An interruption before the term's block must not keep the lock.
+            guard.bind(py).cast::<Guard>()?.get().mark_unused();
+            Ok(guard)
+        })
+    }
+
+    /// Ends this and every later campaign, and revokes the current term.
+    fn stop(&self) {
+        let Some(state) = self.state.get() else { return };
+        let _first = state.stopped.set(());
+
+        if let Some(term) = &*locked(&state.term) {
+            term.revoke_locally();
+        }
+    }
+}
