@@ -298,7 +298,7 @@ def test_locks_in_fastapi_dependencies(tmp_path: Path) -> None:
 
 def test_leader_gives_way_when_revoked(tmp_path: Path) -> None:
     with redis_server() as server, fencelock.connect(server.url, request_timeout=LIMIT) as locks:
-        example = example_with("def schedule") + 'locks.leader("scheduler", schedule)'
+        example = example_with("def schedule") + "stand(threading.Event())"
         command = [sys.executable, save(example, server, tmp_path)]
         with started(command) as first:
             term = int(first.stdout.readline().split()[-1])

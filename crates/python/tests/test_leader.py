@@ -3,6 +3,7 @@
 import asyncio
 import queue
 import signal
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -212,11 +213,11 @@ def test_outage_is_logged_once_and_outlasted(
 
     with store.outage():
         candidate = in_background(lambda: lead(locks, "scheduler", lambda _: "done"))
-        eventually(lambda: "campaigning again" in caplog.text)
+        eventually(lambda: "waiting for its store" in caplog.text)
         time.sleep(0.5)  # Long enough for further failures.
 
     assert candidate.result(LIMIT) == "done"
-    assert caplog.text.count("campaigning again") == 1
+    assert caplog.text.count("waiting for its store") == 1
 
 
 def test_leads_again_after_logins_were_refused(
@@ -411,29 +412,56 @@ def test_cancellation_at_any_step_keeps_no_lock(store: testing.TestStore, steps:
     assert candidate.cancelled()
 
 
-@pytest.mark.parametrize("is_swallowed", [False, True])
-def test_cancellation_during_the_clean_up_after_a_loss_ends_the_call(
-    store: testing.TestStore, is_swallowed: bool
-) -> None:
-    is_cleaning_up = asyncio.Event()
+def test_end_of_the_event_loop_lets_the_work_clean_up(store: testing.TestStore) -> None:
+    steps = []
 
-    async def work(_held: Guard) -> None:
-        store.lose("scheduler")
+    async def work(held: Guard) -> None:
         try:
-            await asyncio.sleep(LIMIT)
-        except asyncio.CancelledError:
-            is_cleaning_up.set()
+            steps.append("leading")
+            await held.wait_lost_async()
+        finally:
+            await asyncio.sleep(0.01)
+            steps.append("cleaned up")
 
-        with suppress(asyncio.CancelledError if is_swallowed else ()):
-            await asyncio.sleep(LIMIT)
-
-    async def main() -> None:
+    async def main() -> asyncio.Task:
         candidate = asyncio.create_task(store.client().leader_async("scheduler", work))
-        await is_cleaning_up.wait()
+        await eventually_async(lambda: steps)
+        return candidate
 
-        candidate.cancel()
-        await asyncio.wait([candidate], timeout=LIMIT)
+    assert asyncio.run(main()).cancelled()
+    assert steps == ["leading", "cleaned up"]
 
-        assert candidate.cancelled()
 
-    asyncio.run(main())
+def test_synchronous_work_is_refused_by_the_async_form(store: testing.TestStore) -> None:
+    with pytest.raises(TypeError, match="`leader`"):
+        asyncio.run(store.client().leader_async("scheduler", lambda _: None))
+
+
+if sys.version_info >= (3, 11):  # Earlier versions do not count a task's cancellations.
+
+    @pytest.mark.parametrize("is_swallowed", [False, True])
+    def test_cancellation_during_the_clean_up_after_a_loss_ends_the_call(
+        store: testing.TestStore, is_swallowed: bool
+    ) -> None:
+        is_cleaning_up = asyncio.Event()
+
+        async def work(_held: Guard) -> None:
+            store.lose("scheduler")
+            try:
+                await asyncio.sleep(LIMIT)
+            except asyncio.CancelledError:
+                is_cleaning_up.set()
+
+            with suppress(asyncio.CancelledError if is_swallowed else ()):
+                await asyncio.sleep(LIMIT)
+
+        async def main() -> None:
+            candidate = asyncio.create_task(store.client().leader_async("scheduler", work))
+            await is_cleaning_up.wait()
+
+            candidate.cancel()
+            await asyncio.wait([candidate], timeout=LIMIT)
+
+            assert candidate.cancelled()
+
+        asyncio.run(main())

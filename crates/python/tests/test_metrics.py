@@ -53,7 +53,15 @@ def test_failed_export_is_logged_once_and_does_not_affect_locks(tmp_path: Path) 
     output = run(command, env=missing, stderr=subprocess.STDOUT)
 
     assert output.count("locked\n") == 2
-    assert output.count("failed to export metrics") == 1
+    assert output.count("cannot export fencelock_hold_seconds") == 1
+
+
+def test_concurrent_first_calls_register_the_names_once() -> None:
+    run(program("metrics", "start_on_several_threads"))
+
+
+def test_exception_of_a_signal_handler_reaches_the_caller() -> None:
+    run(program("metrics", "interrupt_an_export"))
 
 
 @pytest.mark.parametrize(

@@ -44,8 +44,10 @@ pub(crate) struct Doctor {
 /// Change the limit of a semaphore
 ///
 /// A command gets permits while they fit both this limit and its own --limit, so raising the limit
-/// needs both changes. Permits that are held stay valid, even above a lower limit. A waiting command
-/// fails if it needs more permits than the new limit.
+/// needs both changes, and commands that still wait with the old --limit delay those behind them.
+///
+/// Permits that are held stay valid, even above a lower limit. A waiting command fails if it needs
+/// more permits than the new limit.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   fencelock resize encode 6

@@ -24,11 +24,13 @@ pub(crate) struct ModeArgs {
     pub(super) permits: Option<String>,
     /// Use a semaphore with N permits in total
     ///
-    /// N is 1 to 1000000, and all clients must use the same value. Waiters are served in order,
-    /// however many permits they need. Semaphores have no fencing token.
+    /// N is 1 to 1000000. The store keeps the first caller's limit until `resize` changes it, and a
+    /// command must fit both that limit and its own. Waiters are served in order, whatever their
+    /// permits and limits. Semaphores have no fencing token.
     ///
-    /// A different limit exits with 64, or 78 if it came from the environment or a file. While a
-    /// name is in use as a semaphore, exclusive and shared requests exit with 75.
+    /// Asking for more permits than the stored limit exits with 64, or 78 if the limit came from the
+    /// environment or a file. While a name is in use as a semaphore, exclusive and shared requests
+    /// exit with 75.
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     pub(super) limit: Option<String>,
 }

@@ -50,7 +50,7 @@ impl Subscriber for NoticePrinter {
         let target = metadata.target();
         WARNINGS.contains(&target)
             || NOTICES.contains(&target)
-            || matches!(target, OTHER_SCHEMAS | NO_TABLE)
+            || matches!(target, OTHER_SCHEMAS | LOWER_LIMIT | NO_TABLE)
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -64,7 +64,7 @@ impl Subscriber for NoticePrinter {
             NO_TABLE => {
                 let _ = MISSING_TABLE.set(line);
             }
-            OTHER_SCHEMAS => self.console.urgent_warning(&line),
+            OTHER_SCHEMAS | LOWER_LIMIT => self.console.urgent_warning(&line),
             _ if NOTICES.contains(&target) => self.console.detail(|| line),
             _ => self.warn_once(target, &line),
         }
@@ -104,11 +104,12 @@ impl Visit for Note {
 
 /// The `tracing` target for a second table. Only the command that creates it can tell.
 const OTHER_SCHEMAS: &str = "fencelock_postgres::schemas";
+/// The target for a stored limit below `--limit`, which a cron job would otherwise never report.
+const LOWER_LIMIT: &str = "fencelock::limit";
 const NO_TABLE: &str = "fencelock_postgres::no_table";
 
 /// The `tracing` targets of the warnings that are shown by default.
 const WARNINGS: &[&str] = &[
-    "fencelock::limit",
     "fencelock_postgres::pooler",
     "fencelock_postgres::table",
     "fencelock_postgres::tls",

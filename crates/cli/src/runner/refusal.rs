@@ -3,7 +3,7 @@
 //! On Redis, renewals have their own connection. After a password or certificate is withdrawn, an
 //! older connection stays logged in, so a client can still acquire leases that it cannot renew.
 //!
-//! Keep this in step with `pause_if_refused` in the library's `election/lead.rs`.
+//! Keep this in step with `pause_if_refused` in the library's `election/campaigns.rs`.
 
 use std::time::Duration;
 

@@ -106,7 +106,7 @@ fn permits_are_counted() {
 fn only_a_higher_limit_warns() {
     let (_server, fixtures) = each_store();
     for fixture in fixtures {
-        let run = |limit| fixture.run(["run", "job", "--limit", limit, "--", "true"]);
+        let run = |limit| fixture.run(["run", "job", "-q", "--limit", limit, "--", "true"]);
         assert_eq!(run("4").code, 0);
 
         let lower = run("3");

@@ -9,7 +9,7 @@
 //! After a definite reply, the token is never reused.
 
 mod claims;
-mod lower_limit;
+mod differing_limit;
 mod predecessors;
 mod reply;
 mod send;

@@ -309,7 +309,8 @@ class Client(_native.Client):
         The store keeps the first caller's limit, and grants a request while it fits both that limit
         and the caller's own. To lower the limit, deploy the new one. To raise it, also call
         `set_limit`. Until then, each process logs one warning, and a request for more permits than
-        the stored limit raises `Misconfigured`.
+        the stored limit raises `Misconfigured`. Waiters are served in order, so one with a low
+        limit also delays those behind it.
 
         Permits have no fencing token. The other arguments are those of `lock`, but
         `hold_after_cancel` applies only to a holder of all the permits.
@@ -466,9 +467,10 @@ class Client(_native.Client):
         asyncio.run(main())
         ```
 
-        Each term runs in a task of its own, as if in `async with`, so a loss cancels the work.
-        Cancelling the call cancels the work too, and waits for it. The successor is then elected a
-        second later, as `Lock` describes for interrupted work.
+        Each term runs as if in `async with`, so a loss cancels the work. Cancelling the call
+        cancels the work too, and the successor is elected a second later, as `Lock` describes for
+        interrupted work. Python 3.10 cannot tell the two apart, so there the process stands again
+        if it is cancelled while its work is handling a loss.
         """
         candidate = _native.Candidate(self, name, _arguments.leader_options(ttl, metadata))
         return await _leader.lead_async(candidate, work)

@@ -55,7 +55,6 @@ class Exporter:
     def __init__(self) -> None:
         self.metrics = {it.name: it for it in map(Metric._make, _native.describe_metrics())}
         self._series: dict[tuple[str, Labels], Record] = {}
-        self._has_failed = False
 
     def open_series(self, metric: Metric, labels: dict[str, str]) -> Record:
         raise NotImplementedError
@@ -65,21 +64,24 @@ class Exporter:
         self._series = {}
 
     def export(self, samples: tuple[Sample, ...]) -> None:
-        try:
-            for name, labels, value in samples:
-                self._record_of(name, labels)(value)
-        except Exception:
-            # The caller has acquired or released a lock, which must not fail for its metrics.
-            if not self._has_failed:
-                logging.getLogger("fencelock").exception("failed to export metrics")
-            self._has_failed = True
+        for name, labels, value in samples:
+            record = self._series.get((name, labels)) or self._add_series(name, labels)
+            record(value)
 
-    def _record_of(self, name: str, labels: Labels) -> Record:
-        record = self._series.get((name, labels))
-        if record is None:
+    def _add_series(self, name: str, labels: Labels) -> Record:
+        try:
             record = self.open_series(self.metrics[name], dict(labels))
-            self._series[name, labels] = record
+        except OSError:
+            # Multiprocess mode needs files. The caller's lock must not fail for want of them.
+            logging.getLogger("fencelock").exception("cannot export %s", name)
+            record = _discard
+
+        self._series[name, labels] = record
         return record
+
+
+def _discard(_value: float) -> None:
+    pass
 
 
 class Prometheus(Exporter):
@@ -91,6 +93,12 @@ class Prometheus(Exporter):
         super().__init__()
         self._families: dict[str, Any] = {}
         prometheus_client.REGISTRY.register(self)
+
+    def describe(self) -> Iterator[prometheus_client.Metric]:
+        from prometheus_client import Metric as Family
+
+        for metric in self.metrics.values():
+            yield Family(metric.name.removesuffix("_total"), metric.help, metric.kind)
 
     def collect(self) -> Iterator[prometheus_client.Metric]:
         for family in list(self._families.values()):

@@ -6,6 +6,7 @@ import asyncio
 import enum
 import inspect
 import logging
+import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -16,7 +17,6 @@ from ._deferred import ResultCheck, reject_generator_function
 from ._errors import Lost
 from ._lock import Guard
 from ._native import Candidate
-from ._timed_wait import wait_until_done
 
 T = TypeVar("T")
 
@@ -54,18 +54,19 @@ def lead(
 async def lead_async(candidate: Candidate, work: Callable[[Guard], Awaitable[T]]) -> T:
     _check_work(work)
 
+    cancellations = _count_cancellations()
+
     while True:
         held = await _loops.run(candidate.start_campaign(Guard, asyncio.current_task()))
         assert held is not None, "nothing stops this candidate"
 
-        try:
-            outcome = await _await_term(asyncio.create_task(_term_async(held, work)))
-        finally:
-            # A task that is cancelled before its first step never enters the guard.
-            held._abandon()
-
+        outcome = await _term_async(held, work)
         if outcome is not _Outcome.STAND_AGAIN:
             return outcome
+
+        # The work may have taken the caller's cancellation for that of its loss.
+        if _count_cancellations() > cancellations:
+            raise asyncio.CancelledError
 
 
 def _check_work(work: Callable[..., object]) -> None:
@@ -117,7 +118,11 @@ async def _term_async(held: Guard, work: Callable[[Guard], Awaitable[T]]) -> T |
     is_finished = False
     try:
         async with held:
-            result = await work(held)
+            working = work(held)
+            if not inspect.isawaitable(working):
+                raise TypeError("the work returned nothing to await; use `async def`, or `leader`")
+
+            result = await working
             _check_result(work, result)
             is_finished = not held._was_lost and not held.is_revoked
     except Exception as error:
@@ -128,15 +133,12 @@ async def _term_async(held: Guard, work: Callable[[Guard], Awaitable[T]]) -> T |
     return result if is_finished else _Outcome.STAND_AGAIN
 
 
-async def _await_term(term: asyncio.Task[T]) -> T:
-    """Keeps the caller's cancellation apart from that of a loss, which must not swallow it."""
-    try:
-        await wait_until_done(term, None)
-    except asyncio.CancelledError:
-        term.cancel()
-        await term
-        raise
-    return term.result()
+def _count_cancellations() -> int:
+    """Returns how many requests to cancel this task are open. Python 3.10 does not count them."""
+    task = asyncio.current_task()
+    if sys.version_info >= (3, 11) and task is not None:
+        return task.cancelling()
+    return 0
 
 
 def _log_unless_lost(held: Guard, error: Exception) -> None:

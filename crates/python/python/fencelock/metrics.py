@@ -3,11 +3,14 @@
 Nothing is measured until you call one of these functions. A second call does nothing.
 """
 
-import functools
+import threading
 
 from . import _exporters
 
 __all__ = ["use_opentelemetry", "use_prometheus"]
+
+_started: set[str] = set()
+_starting = threading.Lock()
 
 
 def use_prometheus() -> None:
@@ -25,8 +28,9 @@ def use_prometheus() -> None:
     print(prometheus_client.generate_latest().decode())
     ```
 
-    A forked child counts from zero. In multiprocess mode, `fencelock_waiters` is the sum of all
-    live processes, so call `prometheus_client.multiprocess.mark_process_dead` when a worker exits.
+    A forked child counts from zero. To add up a server's workers, use the library's multiprocess
+    mode: set `PROMETHEUS_MULTIPROC_DIR`, serve a `MultiProcessCollector`, and call
+    `mark_process_dead` when a worker exits, so that `fencelock_waiters` forgets it.
 
     Raises:
         ImportError: The library is missing. Install `fencelock[prometheus]`.
@@ -62,12 +66,16 @@ def use_opentelemetry() -> None:
     _start("opentelemetry")
 
 
-@functools.cache
 def _start(library: str) -> None:
+    with _starting:
+        if library not in _started:
+            _exporters.start(_create_exporter(library))
+            _started.add(library)
+
+
+def _create_exporter(library: str) -> _exporters.Exporter:
     try:
-        exporter = _exporters.BY_EXTRA[library]()
+        return _exporters.BY_EXTRA[library]()
     except ModuleNotFoundError as error:
         message = f"{error}; install it with `pip install 'fencelock[{library}]'`"
         raise ModuleNotFoundError(message, name=error.name) from None
-
-    _exporters.start(exporter)

@@ -5,6 +5,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import fencelock
@@ -179,3 +180,33 @@ def lock_with_a_broken_exporter() -> None:
     for _ in range(2):
         with fencelock.connect("memory:").lock("job"):
             print("locked")
+
+
+def start_on_several_threads() -> None:
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda _: fencelock.metrics.use_prometheus(), range(4)))
+    from prometheus_client import REGISTRY
+
+    fencelock.connect("memory:").lock("job").acquire().release()
+
+    selected = REGISTRY.restricted_registry(["fencelock_hold_seconds_count"])
+    assert [sample.value for family in selected.collect() for sample in family.samples] == [1]
+
+
+def interrupt_an_export() -> None:
+    """Raises where a handler could, with the exception that a time limit often has."""
+    import pytest
+    from prometheus_client import Histogram
+
+    def interrupt(*_: object) -> None:
+        raise TimeoutError
+
+    Histogram.observe = interrupt
+    fencelock.metrics.use_prometheus()
+    locks = fencelock.connect("memory:")
+
+    with pytest.raises(TimeoutError):
+        locks.lock("job", ttl=LONG_TTL).acquire()
+
+    Histogram.observe = lambda *_: None
+    eventually(lambda: locks.inspect("job") is None)

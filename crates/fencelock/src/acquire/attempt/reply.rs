@@ -7,7 +7,7 @@ use fencelock_core::{
 };
 use fencelock_store::{Reply, StoreError, StoreErrorKind};
 
-use super::{PendingAcquire, lower_limit};
+use super::{PendingAcquire, differing_limit};
 use crate::{
     acquire::{plan::Passing, result::AttemptResult},
     engine::Response,
@@ -53,11 +53,11 @@ impl PendingAcquire {
 
     fn answered(
         &mut self,
-        reply: Reply<Acquired>,
+        mut reply: Reply<Acquired>,
         sent: Moment,
         received: Moment,
     ) -> Result<AttemptResult, Error> {
-        lower_limit::report(&self.request, &reply.answer, &self.context.display);
+        differing_limit::reconcile(&self.request, &mut reply.answer, &self.context.display);
 
         match reply.answer {
             Acquired::Granted(grant) => self.granted(&grant, sent, received),

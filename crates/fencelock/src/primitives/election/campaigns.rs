@@ -121,7 +121,7 @@ fn logging_outages(mutex: &Mutex) -> Mutex {
         if let Some(error) = failure
             && !was_in_outage
         {
-            tracing::warn!(%error, "campaigning again");
+            tracing::warn!(%error, "a standby is waiting for its store to recover");
         }
     })
 }

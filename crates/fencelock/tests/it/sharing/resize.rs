@@ -85,7 +85,8 @@ async fn own_limit_applies_beside_many_holders() {
         }
 
         let count = u32::try_from(TASKS).unwrap();
-        assert!(pool(count).try_acquire().await.unwrap_err().is_busy());
+        let busy = pool(count).try_acquire().await.unwrap_err();
+        assert!(busy.to_string().contains("40 of 40 permits"), "{busy}");
         held.push(pool(count + 1).try_acquire().await.unwrap());
 
         assert_eq!(client.details("k").await.unwrap().limit, Some(100));
