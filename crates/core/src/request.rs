@@ -103,6 +103,9 @@ pub struct AcquireRequest {
     pub place: Option<EnqueueRequest>,
     /// Whether to acquire a free lock even if others are waiting.
     pub barging: bool,
+    /// Whether the caller renews a repeated grant before it uses it. That renewal shows the grant to
+    /// be durable, so the store need not confirm it now.
+    pub renews_repeat: bool,
     /// Whether this client's later requests for the same names may overtake this one.
     ///
     /// Set it if none are sent before the reply, or if order is irrelevant. The store may then
@@ -147,6 +150,7 @@ impl AcquireRequest {
             listener: None,
             place: None,
             barging: false,
+            renews_repeat: false,
             unordered: false,
             unattended: false,
             mode: Mode::Exclusive,

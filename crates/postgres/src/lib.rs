@@ -13,9 +13,10 @@
 //!
 //! # Durability
 //!
-//! A transaction that grants, extends or confirms a lease commits with `synchronous_commit = on`,
+//! A transaction whose grant or renewal a holder relies on commits with `synchronous_commit = on`,
 //! or with `remote_apply` if the role has that. A change to a queue does not wait for the disk, and
-//! neither does a release that grants nothing and has at most a minute of its lease left.
+//! neither does a release that has at most a minute of its lease left, unless it hands the lock to a
+//! waiter that is notified. A waiter that polls uses a hand-off only after a durable commit of its own.
 //!
 //! If the wait for a replica is cancelled, PostgreSQL reports success with a warning, and the row
 //! becomes visible. The store treats that as an unknown outcome and notifies no waiter. A resent

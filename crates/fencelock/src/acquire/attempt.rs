@@ -251,6 +251,11 @@ impl PendingAcquire {
         self.request.barging = barging;
     }
 
+    /// Sets whether the caller promises to renew a hand-off that the next request finds.
+    pub(crate) fn set_renews_repeat(&mut self, renews_repeat: bool) {
+        self.request.renews_repeat = renews_repeat;
+    }
+
     /// Keeps later requests from this process behind this one.
     pub(crate) fn keep_order(&mut self) {
         self.request.unordered = false;

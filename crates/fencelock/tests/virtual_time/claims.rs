@@ -8,7 +8,7 @@ use fencelock::{
     store::StoreErrorKind,
     testing::{Fault, Operation, TestStore},
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::{
     busy_lock::BusyLock,
@@ -123,6 +123,25 @@ async fn holder_that_polled_or_has_a_long_ttl_begins_with_its_ttl() {
 
         assert!(left > secs(ttl) * 9 / 10, "{left:?} of {ttl} s");
     }
+}
+
+/// The poll leaves the confirmation of the grant to its extension.
+#[tokio::test(start_paused = true)]
+async fn poller_gets_no_guard_until_its_extension_succeeds() {
+    let lock = BusyLock::new().await;
+    lock.faulty.inject(Operation::Listen, Fault::Fail(StoreErrorKind::Unavailable));
+    lock.faulty.inject(Operation::Renew, Fault::HoldRequest);
+    let mutex = lock.client.mutex(NAME);
+    let mut call = lock.queue(mutex.lock()).await;
+
+    lock.hand_off();
+    let early = timeout(millis(500), &mut call).await;
+
+    assert!(early.is_err(), "{early:?}");
+    assert_ne!(lock.renewals(), 0);
+
+    lock.faulty.resume();
+    assert!(call.await.unwrap().validity_left() > secs(27));
 }
 
 /// The request that announces the subscription asks for a long claim, but finds the short one.

@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
-    Acquired, InspectRequest, Inspection, Moment, NotHeld, Novelty, ReleaseRequest, Renewed, Ttl,
+    Acquired, InspectRequest, Inspection, Moment, NotHeld, Novelty, ReleaseRequest, Released,
+    Renewed, Ttl,
 };
 use fencelock_postgres::PostgresStore;
 use fencelock_store::{
@@ -12,8 +13,8 @@ use fencelock_store::{
 use fencelock_testkit::{PgBouncer, Postgres, Process, eventually};
 
 use crate::support::{
-    PATIENCE, Path, acquire, after, enqueue, inspect, locking_request, name, renewal, request,
-    soon, store, take, take_by, wait_for, waiter,
+    PATIENCE, Path, acquire, after, enqueue, inspect, locking_request, name, release, renewal,
+    request, soon, store, take, take_by, wait_for, waiter,
 };
 
 const WAITING_COMMITS: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
@@ -274,6 +275,45 @@ async fn a_hand_off_whose_replica_wait_was_cancelled_is_not_announced_needs_post
     subscriber.assert_receives(&[fencelock_core::Wakeup::Waiting(next.token)]).await;
 }
 
+/// The waiter must not use the lock before a durable commit, but only one need wait for it.
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_hand_off_to_a_poller_waits_for_the_replica_only_in_its_renewal_needs_postgres() {
+    let server = careless_server();
+    let (store, mut holder) = (store(&server.url()), request("job"));
+    holder.ttl = Ttl::from_millis(60_000).unwrap();
+    assert!(matches!(acquire(&store, &holder).await.unwrap(), Acquired::Granted(_)));
+    require_replica(&server, "absent");
+    let _ = inspect(&store, "job").await;
+    let mut poll = waiter("job", None);
+    enqueue(&store, &poll).await;
+
+    assert_eq!(release(&store, "job", holder.token).await, Released::Held);
+
+    poll.renews_repeat = true;
+    let Acquired::Granted(grant) = acquire(&store, &poll).await.unwrap() else {
+        panic!("the lock was not handed over")
+    };
+    assert_eq!(grant.novelty, Novelty::Repeated);
+    cancelled(&server, store.renew(&[renewal("job", poll.token)], soon(&store))).await;
+
+    // A poll that promises no renewal must confirm the hand-off itself.
+    poll.renews_repeat = false;
+    cancelled(&server, store.acquire(&poll, soon(&store))).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_poll_that_takes_a_free_lock_waits_for_the_replica_needs_postgres() {
+    let server = careless_server();
+    require_replica(&server, "absent");
+    let store = store(&server.url());
+    let mut poll = waiter("job", None);
+    poll.renews_repeat = true;
+
+    cancelled(&server, store.acquire(&poll, soon(&store))).await;
+}
+
 #[tokio::test]
 #[ignore = "needs PgBouncer"]
 async fn commits_that_wait_for_a_missing_replica_do_not_pile_up_needs_extended_needs_pgbouncer() {
@@ -343,8 +383,8 @@ async fn only_the_release_of_a_short_lease_skips_the_replica_needs_postgres() {
     let (long, _) = take(&store, "long").await;
     require_replica(&server, "absent");
     let _ = inspect(&store, "short").await;
-    let released = crate::support::release(&store, "short", short.token).await;
-    assert_eq!(released, fencelock_core::Released::Held);
+    let released = release(&store, "short", short.token).await;
+    assert_eq!(released, Released::Held);
     cancelled(&server, store.release(&ReleaseRequest::new(name("long"), long), soon(&store))).await;
     cancelled(&server, store.acquire(&request("short"), soon(&store))).await;
 }

@@ -119,7 +119,11 @@ impl PendingAcquire {
         sent: Moment,
         now: Moment,
     ) -> Result<AttemptResult, Error> {
-        self.context.grant_time.record(sent, now);
+        // An unconfirmed grant is not complete, so its extension records the time.
+        let is_unconfirmed = self.request.renews_repeat && grant.novelty == Novelty::Repeated;
+        if !is_unconfirmed {
+            self.context.grant_time.record(sent, now);
+        }
 
         // A lease now exists, and `Drop` must release it until a guard owns it.
         self.in_flight.count += 1;

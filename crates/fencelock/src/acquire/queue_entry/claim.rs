@@ -2,6 +2,9 @@
 //!
 //! The claim must last until the reply to that renewal. If it arrives too late for that, its waiter
 //! rejoins at the back of the queue.
+//!
+//! A poll whose claim will be extended anyway asks the store not to confirm a hand-off that it finds.
+//! The extension is then the only proof that the grant is durable, so it is never skipped.
 
 use std::time::Duration;
 
@@ -24,18 +27,39 @@ pub(super) struct Claim {
     /// When the claim's validity ends. The keeper's renewals do not move this, because they need not
     /// reach the store's replicas.
     deadline: Moment,
+    /// When the poll was sent that found this grant, if the store has left it unconfirmed.
+    unconfirmed_since: Option<Moment>,
+}
+
+/// Returns `true` if a claim of `term` is so short that its waiter would extend it however soon it came.
+pub(super) fn is_always_extended(wait: &WaitState<'_>, term: Duration) -> bool {
+    let WaitState { options, plan, .. } = *wait;
+    let is_short = term < enough_for_work(plan.ttl().as_duration());
+
+    is_short && plan.mode().kind().is_held() && !options.caller_extends_claim
+}
+
+/// From its first moment, work must survive what it would survive just before any renewal.
+fn enough_for_work(ttl: Duration) -> Duration {
+    ttl / 3 * 2
 }
 
 impl Claim {
     /// Wraps a lease of `term` that the store announced at once, in a wakeup or a reply.
     pub(super) fn new(guard: Guard, term: Duration) -> Self {
-        Self { deadline: guard.deadline(), guard, term, reported: term }
+        Self { deadline: guard.deadline(), guard, term, reported: term, unconfirmed_since: None }
     }
 
     /// Wraps a lease that a later request found. Its `term` is known only if the call asked to queue.
     pub(super) fn found(guard: Guard, term: Option<Duration>) -> Self {
         let reported = guard.cell().remaining_at_grant();
-        Self { deadline: guard.deadline(), guard, term: term.unwrap_or(reported), reported }
+        let term = term.unwrap_or(reported);
+        Self { deadline: guard.deadline(), guard, term, reported, unconfirmed_since: None }
+    }
+
+    /// Marks a lease that a poll of `sent` has found without the store's confirmation.
+    pub(super) fn unconfirmed(self, sent: Moment) -> Self {
+        Self { unconfirmed_since: Some(sent), ..self }
     }
 
     /// Renews the lease for the full TTL if that cannot be left to the keeper.
@@ -59,14 +83,25 @@ impl Claim {
             Err(context.store_error(error).with_names(plan.names()))
         });
 
+        let now = context.clock.now();
+        if let Some(sent) = self.unconfirmed_since
+            && renewed.is_ok()
+        {
+            context.grant_time.record(sent, now);
+        }
+
         // The client's turn is for the work of its tasks, so the extension must not use it up.
-        self.guard.cell().local.begin_turn(context.clock.now());
+        self.guard.cell().local.begin_turn(now);
         renewed
     }
 
     fn needs_extension(&self, wait: &WaitState<'_>) -> bool {
         let WaitState { options, plan, .. } = *wait;
         let ttl = plan.ttl().as_duration();
+
+        if self.unconfirmed_since.is_some() {
+            return true;
+        }
 
         let is_partial = self.reported < ttl;
         if is_partial && plan.lease_options.renewal == Renew::Manual {
@@ -76,9 +111,8 @@ impl Claim {
             return false;
         }
 
-        // From its first moment, work must survive what it would survive just before any renewal.
         let left = self.deadline.saturating_since(wait.context.clock.now());
-        let is_short = self.term < ttl && left < ttl / 3 * 2;
+        let is_short = self.term < ttl && left < enough_for_work(ttl);
         if is_short && !options.caller_extends_claim {
             return true;
         }

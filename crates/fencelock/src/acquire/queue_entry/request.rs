@@ -5,7 +5,10 @@ use std::sync::Arc;
 use fencelock_core::{AcquireRequest, Busy, Queued};
 use fencelock_store::rt;
 
-use super::{QueueEntry, barging, claim::Claim};
+use super::{
+    QueueEntry, barging,
+    claim::{self, Claim},
+};
 use crate::{
     acquire::{
         attempt::PendingAcquire, result::AttemptResult, retake, retry::back_off,
@@ -24,6 +27,7 @@ struct Asked {
     to_keep_reservations: bool,
     to_barge: bool,
     for_spare_tokens: bool,
+    to_skip_confirmation: bool,
 }
 
 impl Asked {
@@ -34,6 +38,7 @@ impl Asked {
             to_keep_reservations: request.place.is_some_and(|entry| entry.keeps_reservations),
             to_barge: request.barging,
             for_spare_tokens: request.reserve > 0,
+            to_skip_confirmation: request.renews_repeat,
         }
     }
 }
@@ -85,6 +90,8 @@ impl QueueEntry {
 
                 let claim = if is_whole {
                     Claim::new(guard, self.plan.ttl().as_duration())
+                } else if asked.to_skip_confirmation {
+                    Claim::found(guard, found_claim).unconfirmed(tried_at)
                 } else {
                     Claim::found(guard, found_claim)
                 };
@@ -137,6 +144,8 @@ impl QueueEntry {
 
         let tokens_wanted = wait.tokens_wanted();
         let should_barge = self.should_barge();
+        let is_poll = !is_subscribed && self.is_queued();
+        let renews_repeat = is_poll && claim::is_always_extended(wait, entry.claim.into());
         let (pending, _) = self.attempt();
 
         let has_time_to_wait = !entry.live.is_zero();
@@ -145,6 +154,7 @@ impl QueueEntry {
             pending.request_enqueue(entry, tokens_wanted.unwrap_or(0));
         }
         pending.set_barging(should_barge);
+        pending.set_renews_repeat(renews_repeat);
         if tokens_wanted.is_none() {
             pending.keep_order();
         }
