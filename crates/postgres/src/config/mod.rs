@@ -65,7 +65,8 @@ pub(crate) struct Config {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Preparing {
     Never,
-    IfDirect,
+    /// On a direct connection, or if the pooler announces that it keeps track of them.
+    IfSupported,
     /// Any pooler keeps track of prepared statements.
     Always,
 }
@@ -170,7 +171,7 @@ impl Config {
             discovery,
             request_timeout,
             tcp,
-            preparing: preparing.unwrap_or(Preparing::IfDirect),
+            preparing: preparing.unwrap_or(Preparing::IfSupported),
             schema: text("schema"),
         })
     }

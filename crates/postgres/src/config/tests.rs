@@ -166,7 +166,7 @@ fn request_timeout_is_a_duration() {
 #[test]
 fn prepared_statements_selects_the_same_locks() {
     let plain = valid("postgres://h/db?schema=s", &[]);
-    assert_eq!(plain.preparing, Preparing::IfDirect);
+    assert_eq!(plain.preparing, Preparing::IfSupported);
 
     for (text, expected) in [("true", Preparing::Always), ("False", Preparing::Never)] {
         let config = valid(&format!("postgres://h/db?schema=s&prepared_statements={text}"), &[]);

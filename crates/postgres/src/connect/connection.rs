@@ -40,6 +40,8 @@ pub(crate) struct Connection {
     pub(crate) messages: mpsc::UnboundedReceiver<AsyncMessage>,
     /// The process ID that the server, or a pooler, announced at login.
     pub(crate) announced_pid: Option<i32>,
+    /// Whether a pooler announced that it keeps track of prepared statements, as PgBouncer 1.26 does.
+    pub(crate) pooler_keeps_statements: bool,
     /// The process that ran the first statement.
     pub(crate) first_pid: Option<i32>,
     /// The [statements](super::overrides) to append to each `BEGIN`.
@@ -61,6 +63,9 @@ impl Connection {
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let announced_pid = backend_key::announced_pid(&client).await;
+        let pooler_keeps_statements =
+            driver.parameter("pgbouncer.max_prepared_statements").is_some_and(|most| most != "0");
+
         let (sender, messages) = mpsc::unbounded_channel();
         let (task, dropped) = oneshot::channel();
         let channels = Arc::<Mutex<Channels>>::default();
@@ -88,6 +93,7 @@ impl Connection {
             client,
             messages,
             announced_pid,
+            pooler_keeps_statements,
             first_pid: None,
             overrides: String::new(),
             transport: Transport::Plain,

@@ -7,10 +7,11 @@
 //! while its transactions run in the announced process. If that proves wrong, the transaction is
 //! abandoned and the store treats every later connection as pooled.
 //!
-//! `prepared_statements=true` says that the pooler prepares a statement in each backend that needs
-//! it. That is not trusted, so the statements there are [checked](crate::table::preparable). After
-//! one has been lost or mixed up, the store never uses a prepared statement again. It keeps its
-//! connection, because on a distant server a new one would outlast a request or a short lease.
+//! `prepared_statements=true`, or the pooler's own announcement, says that it prepares a statement in
+//! each backend that needs it. That is not trusted, so the statements there are
+//! [checked](crate::table::preparable). After one has been lost or mixed up, the store never uses a
+//! prepared statement again. It keeps its connection, because on a distant server a new one would
+//! outlast a request or a short lease.
 //!
 //! The driver's futures are large, so they are boxed here, once it is known which one runs. Every
 //! enclosing future would otherwise contain them all, and each request would copy them many times.
@@ -177,8 +178,10 @@ impl Session {
     fn should_prepare(&self) -> bool {
         let is_allowed = match self.settings.connector.config().preparing {
             Preparing::Never => false,
-            Preparing::IfDirect => !self.settings.is_pooled(),
-            Preparing::Always => !self.has_lost_statement(),
+            Preparing::IfSupported if !self.connection.pooler_keeps_statements => {
+                !self.settings.is_pooled()
+            }
+            Preparing::IfSupported | Preparing::Always => !self.has_lost_statement(),
         };
         is_allowed && self.prepared.transactions >= WARM_UP_TRANSACTIONS
     }

@@ -52,15 +52,30 @@ async fn statements_follow_the_client_to_another_backend_needs_pgbouncer121() {
 
 #[tokio::test]
 #[ignore = "needs PgBouncer 1.21"]
-async fn nothing_is_prepared_without_the_option_needs_pgbouncer121() {
+async fn by_default_only_a_pooler_that_announces_them_gets_statements_needs_pgbouncer121() {
     let server = logging_server();
     let pooler = PgBouncer::start_keeping_statements(&server, &["default_pool_size = 1"]);
 
-    for query in ["", "?prepared_statements=false"] {
-        warm_up(&store(&format!("{}{query}", pooler.url()))).await;
-    }
+    warm_up(&store(&pooler.url())).await;
 
-    assert_eq!(pooler.sql("SELECT count(*) FROM pg_prepared_statements"), "0");
+    let has_prepared = prepared_executions(&server) > 0;
+    assert_eq!(has_prepared, pooler.version() >= (1, 26));
+}
+
+#[tokio::test]
+#[ignore = "needs PgBouncer 1.21"]
+async fn nothing_is_prepared_if_the_url_or_the_pooler_turns_it_off_needs_pgbouncer121() {
+    let server = logging_server();
+
+    for (most, query) in [(200, "?prepared_statements=false"), (0, "")] {
+        let setting = format!("max_prepared_statements = {most}");
+        let pooler =
+            PgBouncer::start_keeping_statements(&server, &["default_pool_size = 1", &setting]);
+
+        warm_up(&store(&format!("{}{query}", pooler.url()))).await;
+
+        assert_eq!(pooler.sql("SELECT count(*) FROM pg_prepared_statements"), "0");
+    }
 }
 
 #[tokio::test]

@@ -64,7 +64,7 @@ impl PgBouncer {
     #[must_use]
     pub fn start_losing_statements(server: &Postgres, lines: &[&str]) -> Self {
         // Older versions lack the setting, and behave as if it were 0.
-        if Self::version() < (1, 21) {
+        if version(&program().expect("PgBouncer is installed")) < (1, 21) {
             return Self::start_with(server, lines);
         }
         Self::start_with(server, &[&["max_prepared_statements = 0"], lines].concat())
@@ -91,16 +91,10 @@ impl PgBouncer {
         pooler
     }
 
-    /// Returns the major and minor version of the installed PgBouncer.
-    fn version() -> (u32, u32) {
-        let mut command = Command::new(program().expect("PgBouncer is installed"));
-        let output = command.arg("--version").output().expect("PgBouncer runs");
-
-        let text = String::from_utf8_lossy(&output.stdout);
-        let mut numbers = text.split([' ', '.', '\n']).filter_map(|word| word.parse().ok());
-        let major = numbers.next().expect("a major version");
-        let minor = numbers.next().expect("a minor version");
-        (major, minor)
+    /// Returns this pooler's major and minor version.
+    #[must_use]
+    pub fn version(&self) -> (u32, u32) {
+        version(&self.program)
     }
 
     /// Returns whether PgBouncer and PostgreSQL can be found.
@@ -191,4 +185,14 @@ fn program() -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let directories = std::iter::once("/usr/sbin".into()).chain(env::split_paths(&path));
     directories.map(|directory| directory.join("pgbouncer")).find(|program| program.exists())
+}
+
+fn version(program: &Path) -> (u32, u32) {
+    let output = Command::new(program).arg("--version").output().expect("PgBouncer runs");
+
+    let text = String::from_utf8_lossy(&output.stdout);
+    let mut numbers = text.split([' ', '.', '\n']).filter_map(|word| word.parse().ok());
+    let major = numbers.next().expect("a major version");
+    let minor = numbers.next().expect("a minor version");
+    (major, minor)
 }
