@@ -37,6 +37,7 @@ mod package;
 mod password;
 mod platform;
 mod process;
+mod runtime;
 mod settings;
 mod site;
 mod statics;
