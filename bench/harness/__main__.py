@@ -1,4 +1,4 @@
-"""Runs the benchmark and updates bench/results and the summary in docs/benchmarks.md."""
+"""Runs the benchmark and updates bench/results."""
 
 import argparse
 import resource

@@ -1,4 +1,4 @@
-"""Rewrites the marked sections of the results, and their rows in the manual's summary."""
+"""Rewrites the marked sections of the results, and their rows in its summary."""
 
 import re
 from collections.abc import Sequence
@@ -11,7 +11,6 @@ from .programs import ROOT
 from .tables import row
 
 RESULTS = ROOT / "bench/results/README.md"
-SUMMARY = ROOT / "docs/benchmarks.md"
 
 
 class Section(NamedTuple):
@@ -45,7 +44,7 @@ def replace(name: str, text: str) -> None:
 
 def replace_headline(cells: Sequence[str]) -> None:
     old = re.compile(f"^{re.escape(row(cells[:1]))}.*", re.MULTILINE)
-    text, count = old.subn(row(cells), SUMMARY.read_text("utf-8"))
+    text, count = old.subn(row(cells), RESULTS.read_text("utf-8"))
     if count != 1:
-        raise RuntimeError(f"{SUMMARY} needs exactly one row for {cells[0]!r}")
-    SUMMARY.write_text(text, "utf-8")
+        raise RuntimeError(f"{RESULTS} needs exactly one row for {cells[0]!r}")
+    RESULTS.write_text(text, "utf-8")

@@ -60,6 +60,14 @@ def rust(label: str, kind: str) -> Library:
     return Library(label, [WORKER, kind])
 
 
+def package(label: str, kind: str) -> Library:
+    return Library(label, [*PACKAGE_WORKER, kind])
+
+
+def python_peer(label: str, kind: str) -> Library:
+    return Library(label, [sys.executable, PYTHON_WORKER, kind])
+
+
 def optimised_redisson(label: str, kind: str) -> Library:
     """Runs Redisson with the JVM's optimising compiler, which needs a longer warm-up."""
     return Library(label, ["java", "-cp", CLASS_PATH, "Worker", kind], warm_up_seconds=18)
@@ -83,7 +91,7 @@ REDIS_SEMAPHORE = Library(
 )
 
 RSLOCK = rust("rslock", "rslock")
-REDIS_PY = Library("redis-py", [sys.executable, PYTHON_WORKER, "lock"])
+REDIS_PY = python_peer("redis-py", "lock")
 PEERS = [
     RSLOCK,
     Library("redislock", [f"{BUILD}/worker-go", "redislock"]),

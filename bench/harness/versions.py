@@ -60,6 +60,10 @@ def describe_postgres() -> str:
     return f"The server was PostgreSQL {server}, and the pooler was PgBouncer {pooler}."
 
 
+def describe_psycopg() -> str:
+    return f"The lease ran on psycopg {version('psycopg')}, with its C extension."
+
+
 def describe_pglock() -> str:
     module = "bench/workers/go/go.mod"
     library = pinned(module, "cirello.io/pglock")

@@ -1,33 +1,80 @@
-"""The benchmark worker for redis-py, the Python package and `--cron` commands.
+"""The benchmark worker for redis-py, a lease on psycopg, the Python package and `--cron` commands.
 
 Run it as `worker.py KIND URL...` or `worker.py cron PROGRAM URL...`. See bench/README.md for the
 protocol.
 """
 
+import asyncio
+import os
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 
+import psycopg
+import redis.asyncio
 from redis import Redis
 
 NewLock = Callable[[str], AbstractContextManager[object]]
+NewAsyncLock = Callable[[str], AbstractAsyncContextManager[object]]
 TryLock = Callable[[str], AbstractContextManager[bool]]
 """Asks for a lock without waiting, and tells whether the block holds it."""
 
 MIN_HOLD_SECONDS = {"try": None, "try-min-hold": 30}
+RETRY_SECONDS = 0.001
+
+# These are the statements of the Rust worker's lease.
+TAKE_LEASE = (
+    "INSERT INTO leases VALUES (%s, %s, now() + interval '30 s') ON CONFLICT (name) "
+    "DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at "
+    "WHERE leases.expires_at < now() RETURNING name"
+)
+END_LEASE = "UPDATE leases SET expires_at = '-infinity' WHERE name = %s AND owner = %s RETURNING name"
 
 
 def connect(kind: str, url: str) -> NewLock:
-    if kind == "fencelock":
+    if kind in ("fencelock", "measured"):
         import fencelock  # Only the scenarios that need the package build it.
 
+        if kind == "measured":
+            fencelock.metrics.use_prometheus()
         return fencelock.connect(url).lock
+
+    if kind == "row-lease":
+        return connect_lease(url)
+
     lock = partial(Redis.from_url(url).lock, timeout=30)
-    return lock if kind == "defaults" else partial(lock, sleep=0.001)
+    return lock if kind == "defaults" else partial(lock, sleep=RETRY_SECONDS)
+
+
+def connect_async(kind: str, url: str) -> NewAsyncLock:
+    if kind == "async-fencelock":
+        import fencelock
+
+        return fencelock.connect(url).lock
+
+    return partial(redis.asyncio.Redis.from_url(url).lock, timeout=30, sleep=RETRY_SECONDS)
+
+
+def connect_lease(url: str) -> NewLock:
+    """Returns a lock for one thread, which prepares its statements and reuses its cursor."""
+    cursor = psycopg.connect(url, autocommit=True, prepare_threshold=0).cursor()
+
+    @contextmanager
+    def lock(name: str) -> Iterator[None]:
+        parameters = (name, os.getpid())
+        while not cursor.execute(TAKE_LEASE, parameters).rowcount:
+            time.sleep(RETRY_SECONDS)
+
+        yield
+
+        if not cursor.execute(END_LEASE, parameters).rowcount:
+            raise RuntimeError("the lock has another holder")
+
+    return lock
 
 
 def cycle(lock: NewLock, end: int, name: str) -> list[int]:
@@ -45,6 +92,22 @@ def serve_cycles(lock: NewLock) -> None:
             _, end, *names = line.split()
             for grants in list(threads.map(partial(cycle, lock, int(end)), names)):
                 print(*grants, flush=True)
+
+
+async def cycle_async(lock: NewAsyncLock, end: int, name: str) -> list[int]:
+    grants: list[int] = []
+    while not grants or grants[-1] < end:
+        async with lock(name):
+            grants.append(time.monotonic_ns())
+    return grants
+
+
+async def serve_async_cycles(lock: NewAsyncLock) -> None:
+    print(flush=True)
+    for line in sys.stdin:  # No task runs between two commands.
+        _, end, *names = line.split()
+        for grants in await asyncio.gather(*(cycle_async(lock, int(end), it) for it in names)):
+            print(*grants, flush=True)
 
 
 def connect_quorum(urls: list[str], min_hold: int | None) -> TryLock:
@@ -105,6 +168,8 @@ def main() -> None:
         serve_tries(partial(try_cron, program, urls))
     elif kind in MIN_HOLD_SECONDS:
         serve_tries(connect_quorum(arguments, MIN_HOLD_SECONDS[kind]))
+    elif kind.startswith("async-"):
+        asyncio.run(serve_async_cycles(connect_async(kind, arguments[0])))
     else:
         serve_cycles(connect(kind, arguments[0]))
 
