@@ -227,6 +227,11 @@ impl Operation {
 
             // A signal handler may have forked.
             let task = self.task(py)?;
+            if task.runtime.is_interrupted() {
+                let message = "a signal handler has interrupted another call on this thread";
+                return Err(error::new(py, "Unavailable", message));
+            }
+
             is_complete = py.detach(|| task.wait());
         }
 

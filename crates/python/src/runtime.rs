@@ -22,7 +22,7 @@ use tokio::{
     sync::Notify,
 };
 
-use crate::process::locked;
+use crate::{caller::ThreadId, process::locked};
 
 const REST: Duration = Duration::from_millis(5);
 
@@ -39,7 +39,8 @@ pub(crate) struct Runtime {
 struct State {
     /// The number of operations that rely on the runtime's thread.
     dependants: usize,
-    has_caller: bool,
+    /// The calling thread that is driving the runtime.
+    caller: Option<ThreadId>,
     /// Whether a caller has begun to drive since the runtime's thread last looked.
     is_in_demand: bool,
     is_resting: bool,
@@ -73,11 +74,11 @@ impl Runtime {
     /// at once if another operation is in progress.
     pub(crate) fn try_drive(&self, wait: impl Future<Output = ()>) -> bool {
         let mut state = locked(&self.state);
-        if state.has_caller || state.dependants > 0 {
+        if state.caller.is_some() || state.dependants > 0 {
             return false;
         }
 
-        state.has_caller = true;
+        state.caller = Some(ThreadId::current());
         state.is_in_demand = true;
         if !state.is_resting {
             self.relieved.notify_one();
@@ -86,8 +87,14 @@ impl Runtime {
 
         // Of the threads in `block_on`, one drives the runtime, and another takes over when it leaves.
         self.tokio.block_on(wait);
-        locked(&self.state).has_caller = false;
+        locked(&self.state).caller = None;
         true
+    }
+
+    /// Returns `true` if this thread is in a C signal handler that has interrupted its own
+    /// [`try_drive`](Self::try_drive). No I/O can then complete until that handler returns.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        locked(&self.state).caller == Some(ThreadId::current())
     }
 
     /// Keeps the runtime's thread from resting until the result is dropped.

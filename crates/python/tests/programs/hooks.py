@@ -243,3 +243,23 @@ def time_last_drop(url: str, server: int, name: str) -> None:
         print(time.monotonic() - start)
 
     in_exit_handler(prepare, hook)
+
+
+def exit_during_call(url: str, server: int, name: str) -> None:
+    """Exits in a C signal handler, as uWSGI does, while this thread waits for a stopped server."""
+    locks = connect(url)
+    locks.inspect(name)
+
+    @ctypes.CFUNCTYPE(None, ctypes.c_int)
+    def handler(_: int) -> None:
+        os.kill(server, signal.SIGCONT)
+        with suppress(fencelock.Unavailable):
+            locks.inspect(name)
+
+        print("done", flush=True)
+        os._exit(0)
+
+    ctypes.CDLL(None).signal(signal.SIGALRM, handler)
+    os.kill(server, signal.SIGSTOP)
+    signal.setitimer(signal.ITIMER_REAL, 0.05)
+    locks.inspect(name)
