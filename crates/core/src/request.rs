@@ -198,6 +198,9 @@ pub struct RenewRequest {
     /// Whether the request extends a claim before the holder's work begins. A store that waits for
     /// its replicas to have a grant then waits for this too. Such a request needs a batch of its own.
     pub completes_grant: bool,
+    /// The fencing token of the grant that this request completes. A store that has left a grant
+    /// unconfirmed must check it, because a crash can undo a hand-off that is then made again.
+    pub fencing_token: Option<FencingToken>,
 }
 
 impl RenewRequest {
@@ -217,6 +220,7 @@ impl RenewRequest {
             value: None,
             mode: None,
             completes_grant: false,
+            fencing_token: None,
         }
     }
 }

@@ -138,6 +138,7 @@ impl Guard {
     pub async fn extend_claim(&self, ttl: Duration) -> Result<(), Error> {
         let mut request = self.cell.renew_request();
         request.completes_grant = true;
+        request.fencing_token = self.fencing_token();
         self.renew_with(request, ttl).await
     }
 

@@ -96,7 +96,8 @@ pub(crate) fn notifications(result: Result<(), StoreError>) -> Check {
         Err(error) => Check::unknown(
             NAME,
             format!("subscribing failed: {error}"),
-            "allow a second connection for the test of a pooler; until then, waiters poll",
+            "allow a second connection, and with notify_host or notify_port, use the server's own \
+             name for the database, not a pooler's alias; until then, waiters poll",
         ),
     }
 }

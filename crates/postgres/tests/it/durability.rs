@@ -304,6 +304,40 @@ async fn a_hand_off_to_a_poller_waits_for_the_replica_only_in_its_renewal_needs_
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn an_extension_does_not_confirm_a_hand_off_that_a_crash_has_undone_needs_postgres() {
+    let server = Postgres::start();
+    let store = store(&server.url());
+    let (holder, _) = take(&store, "job").await;
+    let mut poll = waiter("job", None);
+    poll.renews_repeat = true;
+    enqueue(&store, &poll).await;
+    server.sql("CREATE TABLE earlier AS TABLE fencelock_locks");
+    let extension_of_hand_off = async || {
+        assert_eq!(release(&store, "job", holder).await, Released::Held);
+        let Acquired::Granted(grant) = acquire(&store, &poll).await.unwrap() else {
+            panic!("the lock was not handed over")
+        };
+
+        let mut extension = renewal("job", poll.token);
+        extension.completes_grant = true;
+        extension.fencing_token = grant.fence.token();
+        extension
+    };
+
+    // Restoring the row does what a crash can do to a commit that was not flushed.
+    let undone = extension_of_hand_off().await;
+    server.sql("DELETE FROM fencelock_locks; INSERT INTO fencelock_locks TABLE earlier");
+    let current = extension_of_hand_off().await;
+
+    let refused = store.renew(&[undone], soon(&store)).await.unwrap().answer;
+    assert_eq!(refused, [Renewed::NotHeld(NotHeld::Expired)]);
+
+    let accepted = store.renew(&[current], soon(&store)).await.unwrap().answer;
+    assert!(accepted[0].remaining().is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_poll_that_takes_a_free_lock_waits_for_the_replica_needs_postgres() {
     let server = careless_server();
     require_replica(&server, "absent");

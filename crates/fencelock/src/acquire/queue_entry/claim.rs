@@ -27,8 +27,8 @@ pub(super) struct Claim {
     /// When the claim's validity ends. The keeper's renewals do not move this, because they need not
     /// reach the store's replicas.
     deadline: Moment,
-    /// When the poll was sent that found this grant, if the store has left it unconfirmed.
-    unconfirmed_since: Option<Moment>,
+    /// Whether the store may have left this grant unconfirmed.
+    is_unconfirmed: bool,
 }
 
 /// Returns `true` if a claim of `term` is so short that its waiter would extend it however soon it came.
@@ -47,19 +47,19 @@ fn enough_for_work(ttl: Duration) -> Duration {
 impl Claim {
     /// Wraps a lease of `term` that the store announced at once, in a wakeup or a reply.
     pub(super) fn new(guard: Guard, term: Duration) -> Self {
-        Self { deadline: guard.deadline(), guard, term, reported: term, unconfirmed_since: None }
+        Self { deadline: guard.deadline(), guard, term, reported: term, is_unconfirmed: false }
     }
 
     /// Wraps a lease that a later request found. Its `term` is known only if the call asked to queue.
     pub(super) fn found(guard: Guard, term: Option<Duration>) -> Self {
         let reported = guard.cell().remaining_at_grant();
         let term = term.unwrap_or(reported);
-        Self { deadline: guard.deadline(), guard, term, reported, unconfirmed_since: None }
+        Self { deadline: guard.deadline(), guard, term, reported, is_unconfirmed: false }
     }
 
-    /// Marks a lease that a poll of `sent` has found without the store's confirmation.
-    pub(super) fn unconfirmed(self, sent: Moment) -> Self {
-        Self { unconfirmed_since: Some(sent), ..self }
+    /// Marks a lease that a poll has found without the store's confirmation.
+    pub(super) fn unconfirmed(self) -> Self {
+        Self { is_unconfirmed: true, ..self }
     }
 
     /// Renews the lease for the full TTL if that cannot be left to the keeper.
@@ -77,6 +77,8 @@ impl Claim {
             // A silent replica beside a working one delays the extension, but must not fail it.
             if wait.has_replicas { cutoff.max(timeouts.for_lease(self.deadline)) } else { cutoff }
         };
+
+        let sent = context.clock.now();
         let renewal = context.clock.timeout_at(cutoff, self.guard.extend_claim(plan.ttl().into()));
         let renewed = Box::pin(renewal).await.unwrap_or_else(|| {
             let error = StoreError::unknown("the wait ended before the store confirmed the grant");
@@ -84,9 +86,7 @@ impl Claim {
         });
 
         let now = context.clock.now();
-        if let Some(sent) = self.unconfirmed_since
-            && renewed.is_ok()
-        {
+        if self.is_unconfirmed && renewed.is_ok() {
             context.grant_time.record(sent, now);
         }
 
@@ -99,7 +99,7 @@ impl Claim {
         let WaitState { options, plan, .. } = *wait;
         let ttl = plan.ttl().as_duration();
 
-        if self.unconfirmed_since.is_some() {
+        if self.is_unconfirmed {
             return true;
         }
 

@@ -91,7 +91,7 @@ impl QueueEntry {
                 let claim = if is_whole {
                     Claim::new(guard, self.plan.ttl().as_duration())
                 } else if asked.to_skip_confirmation {
-                    Claim::found(guard, found_claim).unconfirmed(tried_at)
+                    Claim::found(guard, found_claim).unconfirmed()
                 } else {
                     Claim::found(guard, found_claim)
                 };
