@@ -199,7 +199,7 @@ pub struct RenewRequest {
     /// its replicas to have a grant then waits for this too. Such a request needs a batch of its own.
     pub completes_grant: bool,
     /// The fencing token of the grant that this request completes. A store that has left a grant
-    /// unconfirmed must check it, because a crash can undo a hand-off that is then made again.
+    /// unconfirmed must check it, because a failover can undo a hand-off that is then made again.
     pub fencing_token: Option<FencingToken>,
 }
 

@@ -13,15 +13,15 @@
 //!
 //! # Durability
 //!
-//! A transaction whose grant or renewal a holder relies on commits with `synchronous_commit = on`,
+//! A transaction that grants, extends or confirms a lease commits with `synchronous_commit = on`,
 //! or with `remote_apply` if the role has that. A change to a queue does not wait for the disk, and
-//! neither does a release that has at most a minute of its lease left, unless it hands the lock to a
-//! waiter that is notified. A waiter that polls uses a hand-off only after a durable commit of its own.
+//! neither does a release that grants nothing and has at most a minute of its lease left.
 //!
 //! If the wait for a replica is cancelled, PostgreSQL reports success with a warning, and the row
 //! becomes visible. The store treats that as an unknown outcome and notifies no waiter. A resent
 //! request writes the row again, so it is granted only after a commit that the replica confirmed.
-//! An inspection reports the visible row.
+//! A waiter that polls may leave that commit to the extension of its claim. An inspection reports the
+//! visible row.
 //!
 //! If a process exits while its commit waits for an unreachable replica, its connection stays in
 //! use until the replica returns, and that name can then stay held for its TTL.

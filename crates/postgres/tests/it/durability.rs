@@ -275,10 +275,10 @@ async fn a_hand_off_whose_replica_wait_was_cancelled_is_not_announced_needs_post
     subscriber.assert_receives(&[fencelock_core::Wakeup::Waiting(next.token)]).await;
 }
 
-/// The waiter must not use the lock before a durable commit, but only one need wait for it.
+/// The waiter must not use the lock before a durable commit of its own, but one is enough.
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_hand_off_to_a_poller_waits_for_the_replica_only_in_its_renewal_needs_postgres() {
+async fn a_poller_can_leave_the_confirmation_of_a_hand_off_to_its_renewal_needs_postgres() {
     let server = careless_server();
     let (store, mut holder) = (store(&server.url()), request("job"));
     holder.ttl = Ttl::from_millis(60_000).unwrap();
@@ -288,7 +288,8 @@ async fn a_hand_off_to_a_poller_waits_for_the_replica_only_in_its_renewal_needs_
     let mut poll = waiter("job", None);
     enqueue(&store, &poll).await;
 
-    assert_eq!(release(&store, "job", holder.token).await, Released::Held);
+    let hand_off = ReleaseRequest::new(name("job"), holder.token);
+    cancelled(&server, store.release(&hand_off, soon(&store))).await;
 
     poll.renews_repeat = true;
     let Acquired::Granted(grant) = acquire(&store, &poll).await.unwrap() else {
@@ -304,7 +305,7 @@ async fn a_hand_off_to_a_poller_waits_for_the_replica_only_in_its_renewal_needs_
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn an_extension_does_not_confirm_a_hand_off_that_a_crash_has_undone_needs_postgres() {
+async fn an_extension_does_not_confirm_a_hand_off_that_a_failover_has_undone_needs_postgres() {
     let server = Postgres::start();
     let store = store(&server.url());
     let (holder, _) = take(&store, "job").await;
@@ -324,7 +325,7 @@ async fn an_extension_does_not_confirm_a_hand_off_that_a_crash_has_undone_needs_
         extension
     };
 
-    // Restoring the row does what a crash can do to a commit that was not flushed.
+    // Restoring the row does what a failover can do to a commit that no replica has confirmed.
     let undone = extension_of_hand_off().await;
     server.sql("DELETE FROM fencelock_locks; INSERT INTO fencelock_locks TABLE earlier");
     let current = extension_of_hand_off().await;
