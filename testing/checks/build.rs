@@ -15,6 +15,11 @@ const TEST_URL: &str =
 const EXAMPLE_DATABASE: &str = r#"Connection::open("accounts.db")"#;
 const TEST_DATABASE: &str = "Connection::open_in_memory()";
 
+/// An example with this line keeps its locks in a temporary folder.
+const EXAMPLE_FILE: &str = r#"let locks = fencelock::connect("sqlite:locks.db").await?;"#;
+const TEST_FILE: &str = r#"let folder = tempfile::tempdir().unwrap();
+    let locks = fencelock::connect(format!("sqlite:{}/locks.db", folder.path().display())).await?;"#;
+
 fn include_pages(path: &Path, modules: &mut impl Write) -> io::Result<()> {
     if path.is_dir() {
         for entry in fs::read_dir(path)? {
@@ -27,7 +32,8 @@ fn include_pages(path: &Path, modules: &mut impl Write) -> io::Result<()> {
         let name = name.trim_matches('_').to_lowercase();
         let page = fs::read_to_string(path)?
             .replace(EXAMPLE_URL, TEST_URL)
-            .replace(EXAMPLE_DATABASE, TEST_DATABASE);
+            .replace(EXAMPLE_DATABASE, TEST_DATABASE)
+            .replace(EXAMPLE_FILE, TEST_FILE);
         writeln!(modules, "#[doc = {page:?}] mod {name} {{}}")?;
     }
     Ok(())

@@ -2,7 +2,7 @@
 //!
 //! The database rejects a holder that was paused past its lease. The write is the holder's first
 //! operation, so it must raise the token. Work that reads before it writes must raise the token
-//! with the read instead, as in `docs/guide/rust.md`. The same statement works on PostgreSQL, where
+//! with the read instead, as in `docs/rust.md`. The same statement works on PostgreSQL, where
 //! the token is a `BIGINT`.
 //!
 //! `axum.rs` uses `LockLayer` to take the lock and choose the status for a whole router.

@@ -20,8 +20,16 @@ use crate::{
 ///
 /// # TLS
 ///
-/// The store uses rustls. The manual's page `docs/operating/postgres.md` lists the cases in which it
-/// differs from `psql`.
+/// The store uses rustls, and differs from `psql` in these cases:
+///
+/// - Files that you name must exist and be PEM. A key must be unencrypted, and its permissions are
+///   not checked.
+/// - The common name counts as the host name only in a certificate without alternative names, never
+///   as a wildcard, and not with `sslrootcert=system`.
+/// - A server key on the curve P-521 fails the handshake. An X.509 version 1 server certificate
+///   needs TLS 1.3, and cannot be verified.
+/// - With `prefer`, a refused login is repeated without TLS only after SQLSTATE 28000, as when
+///   `pg_hba.conf` rejects it.
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until you call `build`"]
 pub struct Builder {

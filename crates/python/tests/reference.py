@@ -41,7 +41,7 @@ HEADER = """\
 # Python API reference
 
 This page is generated from the docstrings of the `fencelock` package.
-If you are new to it, start with the [Python guide](../guide/python.md).
+If you are new to it, start with the [Python guide](../python.md).
 
 A `Duration` is a number of seconds or a `timedelta`. Await the methods whose names end in `_async`.
 

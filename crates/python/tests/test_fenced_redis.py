@@ -73,7 +73,7 @@ def test_write_without_a_first_operation_is_refused(store: Redis, data: Redis) -
 
 
 def test_runbook_recovers_from_a_future_token(store: Redis, data: Redis) -> None:
-    runbook = (Path(__file__).parents[3] / "docs/operating/runbook.md").read_text()
+    runbook = (Path(__file__).parents[3] / "docs/runbook.md").read_text()
     (reset,) = (text for text in runbook.split("`") if text.startswith("HDEL"))
     assert deposit(store, data.port)
 

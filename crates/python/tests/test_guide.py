@@ -62,7 +62,7 @@ def test_docstring_example_runs(function: Callable[..., object], tmp_path: Path)
 
 
 def test_readme_opens_with_the_first_example_of_the_guide() -> None:
-    assert examples_on("README.md")[0] == examples_on("docs/guide/python.md")[0]
+    assert examples_on("README.md")[0] == examples_on("docs/python.md")[0]
 
 
 def test_readme_quotes_the_whole_orm_program() -> None:

@@ -9,7 +9,7 @@
 //! A lease is held while more than half of *all* nodes hold it. Its validity is measured from
 //! before the first request was sent. Any two majorities share a node, and a node grants a lock to
 //! one holder at a time, so a minority of nodes may be down or slow. A node that loses a lease and
-//! grants the lock again can break mutual exclusion; `docs/reference/faults.md` describes when.
+//! grants the lock again can break mutual exclusion; `SAFETY.md` describes when.
 //!
 //! Each node is a [`Store`](fencelock_store::Store), and so is [`QuorumStore`].
 //!
@@ -29,6 +29,12 @@
 //! - A client quarantines a node when it sees another server process at that address. Clients that
 //!   start after the change cannot see it.
 //! - A step of a node's clock is logged, but ends no lease.
+//! - Slow nodes can give one owner's re-entrant holds different fencing tokens, so fence with the
+//!   outermost hold's.
+//! - If a majority returns to an older snapshot, a ticket that was already adopted works again. If
+//!   one node's clock is far ahead, an adoption can fail and free the lock.
+//! - If the nodes accept no new connection, a long-lived client can misreport a busy lock as its
+//!   own unreleased grant after 1,024 releases.
 //!
 //! Semaphores are not supported, because per-node limits do not give a global limit: three nodes
 //! with two permits each can grant majorities to three clients.

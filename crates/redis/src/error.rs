@@ -309,7 +309,7 @@ impl<'a> MissingPermission<'a> {
             }
             Self::None | Self::Unnamed => format!(
                 "{at} does not allow this user to run a command that the lock scripts need; see \
-                 docs/operating/acl.md for the full list"
+                 docs/redis.md for the full list"
             ),
         }
     }

@@ -14,7 +14,7 @@ pub(crate) const PERMISSION_DENIED: &str = "permission denied: this user must be
 
 /// What a user should do about an application's table in the lock file.
 pub(crate) const FOREIGN_TABLE_REMEDY: &str = "stop all clients, and give the locks a file of \
-    their own, as docs/operating/runbook.md describes";
+    their own, as docs/runbook.md describes";
 
 /// Explains why a lock file must not have `table`.
 pub(crate) fn describe_foreign_table(table: &str) -> String {

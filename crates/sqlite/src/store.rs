@@ -51,6 +51,30 @@ use crate::{
 /// namespace and PID namespace makes that decision. Zombies count as exited, and processes hidden
 /// by `hidepid` do not. A crashed holder sends no notification, so the first waiter checks for a
 /// crash about every 120 ms.
+///
+/// # Files
+///
+/// On Linux, the file must be on ext2/3/4, XFS, Btrfs, ZFS, bcachefs, tmpfs, F2FS or overlayfs, and
+/// on macOS on APFS, HFS+ or tmpfs. Waiters are notified through Unix sockets in `PATH.wake`, and
+/// poll if that directory is unwritable or has unsafe permissions.
+///
+/// To share an existing store with a group, make its directory a group directory. Then run
+/// `chgrp GROUP` and `chmod g+rw` on `PATH`, `PATH-wal` and `PATH-shm`, and remove `PATH.wake`.
+///
+/// If another table appears in the file, as after a migration, clients stop writing to it, and
+/// holders lose their locks. On a full disk, new names fail with `Full`, and renewals continue
+/// while the write-ahead log has room.
+///
+/// | Do not | Reason |
+/// |---|---|
+/// | Delete or replace `PATH` | That discards its locks. Clients reopen the path on their next call. |
+/// | Delete `PATH-wal` or `PATH-shm` | While no client has the file open, that undoes recent commits. Otherwise requests fail until every client has noticed, and holders may lose their locks. |
+/// | Open `PATH-shm` in a holder | Closing it drops the process's locks on that file. |
+/// | Use a second path to the file | It would have separate locks. Single-file bind mounts and second hard links are refused, but a linked directory is recognised only while the original is in use. |
+///
+/// On macOS, waiters poll if `PATH` is longer than about 80 bytes, and a dead holder's lease lasts
+/// for its TTL if the process is a zombie. Do not create the file with `touch` there, because
+/// threads that open an empty file together can fail.
 #[derive(Clone, Debug)]
 pub struct SqliteStore {
     inner: Arc<Executor>,

@@ -55,7 +55,7 @@ fn campaign(options: &Options) -> ExitCode {
     let reject = |message| Options::command().error(ErrorKind::InvalidValue, message).exit();
     if scenarios.is_empty() {
         reject(
-            "this selects nothing: docs/reference/faults.md lists each fault's stores, and only \
+            "this selects nothing: SAFETY.md lists each fault's stores, and only \
              Redis has dialects",
         );
     }

@@ -1,4 +1,4 @@
-//! The stores, dialects and faults, and what `docs/reference/faults.md` promises for each
+//! The stores, dialects and faults, and what `SAFETY.md` promises for each
 //! combination.
 
 use std::path::PathBuf;

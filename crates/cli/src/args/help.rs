@@ -79,11 +79,9 @@ pub(crate) fn run() -> String {
 The lock is held until the command exits. Closing standard input does not
 release it; send a signal to fencelock or to the command.
 
-When the command exits, the processes that it left running get --grace to
-finish under the lock. They then receive TERM, and KILL after another --grace.
-A daemon that left the session (setsid) keeps running without the lock, unless
-the job is stopped first. See the exact rules in docs/reference/commands.md.
-"
+{SIGNALS}
+{NESTED_CALLS}
+{REPORT}"
     ))
 }
 
@@ -113,8 +111,9 @@ At a terminal, COMMAND can prompt, and only its process group receives Ctrl-C.
 If COMMAND dies of that, `elect` exits. If it catches Ctrl-C and fails, press
 Ctrl-C again during the delay, which then lasts at least 2s.
 
-Processes that COMMAND leaves running are stopped as under `run`, but get
-at most 1s before their TERM if COMMAND has failed.
+Signals and nested calls work as `fencelock run --help` describes. Processes that
+COMMAND leaves running get at most 1s before their TERM if COMMAND has failed.
+`elect` logs each term, unless it has -q.
 
 A store error at start-up is fatal (64, 69, 77 or 78). After that, a candidate
 waits for the store to recover. If the store refuses its password, a waiting
@@ -130,6 +129,23 @@ environment or a file.
 {ENVIRONMENT}"
     ))
 }
+
+/// Returns the closing sections of `show --help`.
+pub(crate) fn show() -> String {
+    with_codes(&format!(
+        "Examples:
+  fencelock show nightly
+  fencelock show nightly --json
+  fencelock show nightly -q > /dev/null && echo held
+
+{JSON}"
+    ))
+}
+
+const SIGNALS: &str = include_str!("help/signals.txt");
+const NESTED_CALLS: &str = include_str!("help/nested.txt");
+const REPORT: &str = include_str!("help/report.txt");
+const JSON: &str = include_str!("help/json.txt");
 
 const ENVIRONMENT: &str = "\
 Environment passed to the command:
@@ -164,6 +180,11 @@ Settings, in order of precedence, come from flags, environment variables,
 ~/.config). Pass -v to see the source of each one. The variables are:
 {variables}\
 Each has a file key named after its flag, as in ttl = \"30s\" or no-wait = true.
+FENCELOCK_META has one KEY=VALUE per line, and a file has a [meta] table.
+Files do not expand ~ or variables, and must be owned by you or root unless
+--config names them. An unknown key or an invalid value exits with 78. On the
+command line, a PostgreSQL URL must name its host and database, because only the
+PG* variables for logging in apply.
 
 The default store is $XDG_STATE_HOME/fencelock/locks.db (by default under
 ~/.local/state). A different user, machine or XDG_STATE_HOME, as under cron,

@@ -396,11 +396,7 @@ pub(crate) struct Release {
 /// semaphore's stored limit. On Redis, only the native and plain dialects are checked by default.
 /// Pass --dialect to check any other: each key format has its own locks.
 #[derive(Debug, Args)]
-#[command(after_long_help = help::with_codes("Examples:
-  fencelock show nightly
-  fencelock show nightly --json
-  fencelock show nightly -q > /dev/null && echo held
-"))]
+#[command(after_long_help = help::show())]
 pub(crate) struct Show {
     /// Lock names
     #[arg(required = true, value_name = "NAME")]

@@ -19,6 +19,9 @@ use crate::settings::Layer;
 /// information or PostgreSQL's lock table does not exist yet (see `init`). A missing store file is
 /// created. No password is printed, so set `REPLICATION_PASSWORD` in your shell before you run the
 /// suggested fix for `masterauth`.
+///
+/// With --json, it prints each `setting`, then `check`, `status`, `detail` and `fix` for each
+/// check, and finally a `guarantee` with the worst status.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   fencelock doctor --store redis://locks.example --ttl 10s
@@ -47,7 +50,8 @@ pub(crate) struct Doctor {
 /// needs both changes, and commands that still wait with the old --limit delay those behind them.
 ///
 /// Permits that are held stay valid, even above a lower limit. A waiting command fails if it needs
-/// more permits than the new limit.
+/// more permits than the new limit. The store forgets the limit ten minutes after the name's last
+/// use. After exit code 69, repeat the command.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   fencelock resize encode 6

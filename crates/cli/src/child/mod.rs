@@ -17,7 +17,7 @@
 //! | the wrapper is suspended    | the watchdog                              | `Controls::kill_at` |
 //! | the watchdog or reaper dies | the wrapper                               | at once             |
 //!
-//! `docs/reference/commands.md` lists the processes that cannot be stopped.
+//! `args/help/signals.txt` lists the processes that cannot be stopped.
 //!
 //! Call these in order, on the main thread: [`Watchdog::fork`], [`Signals::install`], acquire the
 //! lock (racing [`Signals::interrupted`]), [`Signals::pending`], [`spawn()`], [`supervise()`],

@@ -1,4 +1,4 @@
-//! Tests that every command works with the permissions in `docs/operating/acl.md`, and that each
+//! Tests that every command works with the permissions in `docs/redis.md`, and that each
 //! missing permission is named by some command.
 
 use fencelock_testkit::{Process, RedisServer, Replicated, eventually};
@@ -10,7 +10,7 @@ const FOR_REPLICAS: [&str; 3] = ["+wait", "+pexpiretime", "+pexpireat"];
 
 /// Returns the documented ACL rules for the user with this key pattern.
 fn documented(keys: &str) -> Vec<&'static str> {
-    let page = include_str!("../../../../docs/operating/acl.md");
+    let page = include_str!("../../../../docs/redis.md");
     let line = page.lines().find(|line| line.starts_with("user ") && line.contains(keys));
     line.expect("the page documents the user").split(' ').skip(4).collect()
 }
@@ -146,7 +146,7 @@ fn documented_rules_suffice_beside_a_replica_and_missing_ones_are_named_needs_ex
 #[test]
 #[ignore = "slow"]
 fn viewer_needs_no_write_permission_needs_extended() {
-    let page = include_str!("../../../../docs/operating/acl.md");
+    let page = include_str!("../../../../docs/redis.md");
     let line = page.lines().find(|line| line.starts_with("user viewer "));
     let rights: Vec<_> = line.expect("the page documents the user").split(' ').skip(4).collect();
     let server = server_with(&rights);

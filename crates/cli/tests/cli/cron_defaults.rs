@@ -216,7 +216,7 @@ fn other_flags_keep_the_minimum_hold_needs_extended() {
 
 #[test]
 fn documented_chain_runs_only_on_the_host_that_gets_the_lock() {
-    let page = include_str!("../../../../docs/guide/cron.md");
+    let page = include_str!("../../../../docs/cron.md");
     let (_, rest) = page.split_once("0 4 * * * /path/to/fencelock ").unwrap();
     let (flags, script) = rest.lines().next().unwrap().split_once(" -c ").unwrap();
 
@@ -234,8 +234,7 @@ fn documented_chain_runs_only_on_the_host_that_gets_the_lock() {
 
 #[test]
 fn documented_crontab_entries_run_the_job_once() {
-    let pages =
-        [include_str!("../../../../README.md"), include_str!("../../../../docs/guide/cron.md")];
+    let pages = [include_str!("../../../../README.md"), include_str!("../../../../docs/cron.md")];
 
     for page in pages {
         let server = RedisServer::start();

@@ -154,7 +154,7 @@ fn eviction_is_found_without_info() {
 
 #[test]
 fn the_documented_minimal_users_get_no_warning() {
-    let page = include_str!("../../../../docs/operating/acl.md");
+    let page = include_str!("../../../../docs/redis.md");
     let users: Vec<_> = page.lines().filter_map(|it| it.strip_prefix("user fencelock ")).collect();
     let server = durable().acl_user("native", users[0]).acl_user("plain", users[1]).start();
     for dialect in ["native", "plain"] {

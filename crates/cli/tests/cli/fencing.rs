@@ -16,8 +16,8 @@ const PLACEHOLDER: &str = "-- Protected reads and writes go here.";
 const WITHDRAW: &str =
     "SELECT balance FROM account \\gset\nUPDATE account SET balance = :balance - 30;";
 
-const FENCING_PAGE: &str = include_str!("../../../../docs/concepts/fencing.md");
-const SHELL_GUIDE: &str = include_str!("../../../../docs/guide/shell.md");
+const FENCING_PAGE: &str = include_str!("../../../../docs/fencing.md");
+const SHELL_GUIDE: &str = include_str!("../../../../docs/shell.md");
 
 /// Returns one of the blocks in `language` on `page`.
 fn block(page: &'static str, language: &str, index: usize) -> &'static str {
@@ -27,7 +27,7 @@ fn block(page: &'static str, language: &str, index: usize) -> &'static str {
 
 /// Returns the runbook's command that begins with `start`.
 fn remedy(start: &str) -> &'static str {
-    let runbook = include_str!("../../../../docs/operating/runbook.md");
+    let runbook = include_str!("../../../../docs/runbook.md");
     runbook.split('`').find(|text| text.starts_with(start)).unwrap()
 }
 

@@ -1,4 +1,4 @@
-//! Runs the shell examples of the README, Getting started and the shell guide.
+//! Runs the shell examples of the README, the page on stores and the shell guide.
 //!
 //! `testing/hosts/run` follows the steps for Rust, and the module `fencing` runs the fenced job.
 
@@ -44,18 +44,18 @@ fn readme_commands_run() {
 }
 
 #[test]
-fn getting_started_commands_run() {
-    run_examples(include_str!("../../../../docs/guide/getting-started.md"));
+fn commands_for_a_new_server_run() {
+    run_examples(include_str!("../../../../docs/stores.md"));
 }
 
 #[test]
 fn shell_guide_first_commands_run() {
-    let guide = include_str!("../../../../docs/guide/shell.md");
+    let guide = include_str!("../../../../docs/shell.md");
     run_examples(guide.split_once("## A fenced job").unwrap().0);
 }
 
 #[test]
 fn shell_guide_election_and_sharing_commands_run() {
-    let guide = include_str!("../../../../docs/guide/shell.md");
+    let guide = include_str!("../../../../docs/shell.md");
     run_examples(guide.split_once("## Leader election").unwrap().1);
 }

@@ -47,14 +47,12 @@ fn each_command_has_examples_and_the_table_of_exit_codes() {
 }
 
 #[test]
-fn exit_code_tables_agree() {
+fn manual_pages_have_the_table_of_exit_codes() {
     let fixture = Fixture::new();
     let help = fixture.run(["run", "--help"]).stdout;
     let table = &help[help.find("Exit codes:\n").expect("a table")..];
     assert!(table.lines().all(|line| line.len() < 80), "{table}");
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/commands.md");
-    let reference = std::fs::read_to_string(path).unwrap();
-    assert!(reference.contains(table.trim_end()), "commands.md must contain:\n{table}");
+
     let manual = fixture.run(["man"]).stdout;
     for line in table.lines().skip(1) {
         let words = line.split_whitespace().next_back().expect("a line has words");
@@ -63,15 +61,16 @@ fn exit_code_tables_agree() {
 }
 
 #[test]
-fn reference_lists_every_command() {
-    let reference = include_str!("../../../../docs/reference/commands.md");
-    let (table, _) = reference.split_once("## run").unwrap();
-    let overview = Fixture::new().run(["--help"]).stdout;
-    let (_, commands) = overview.split_once("Commands:\n").unwrap();
+#[ignore = "needs Python"]
+fn command_reference_is_current_needs_python310() {
+    let page = include_str!("../../../../docs/reference/commands.md");
+    let mut generator =
+        Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/commands"));
+    generator.arg(env!("CARGO_BIN_EXE_fencelock"));
 
-    for command in commands.lines().map_while(|line| line.split_whitespace().next()) {
-        assert!(table.contains(&format!("`{command}`")), "commands.md omits {command}");
-    }
+    let generated = finish(&mut Process::spawn(generator));
+
+    assert!(generated.stdout == page, "run `testing/commands`: {}", generated.stderr);
 }
 
 #[test]

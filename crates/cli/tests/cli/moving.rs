@@ -1,4 +1,4 @@
-//! Tests `--floor`, and the procedure for changing stores in `docs/operating/moving.md`.
+//! Tests `--floor`, and the procedure for changing stores in `docs/stores.md`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -41,7 +41,7 @@ const LEADER: &str = r#"
 
 /// Returns the guide's shell example that starts with `start`.
 fn example(start: &str) -> String {
-    let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating/moving.md");
+    let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/stores.md");
     let guide = fs::read_to_string(guide).unwrap();
     let blocks = guide.split("```").filter_map(|block| block.strip_prefix("sh"));
     blocks.map(str::trim).find(|block| block.starts_with(start)).unwrap().to_owned()

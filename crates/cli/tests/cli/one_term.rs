@@ -208,8 +208,9 @@ fn term_after_a_revoke_without_kill_is_a_new_stop() {
 
 #[test]
 fn documented_script_waits_for_its_tool_and_skips_its_later_steps() {
-    let page = include_str!("../../../../docs/reference/commands.md");
-    let (_, section) = page.split_once("### One TERM for each process").unwrap();
+    let page = include_str!("../../../../docs/shell.md");
+    let (_, section) = page.split_once("## Stop a job cleanly").unwrap();
+    let (section, _) = section.split_once("\n## ").unwrap();
     let traps: Vec<_> = section.lines().filter(|line| line.starts_with("trap ")).collect();
     let script = format!("{}\nsh tool grouped\necho ran > later", traps.join("\n"));
     let mut job = Job::start(RUN, &script);

@@ -34,7 +34,7 @@ fn foreign_table_refuses_a_lock_but_not_a_listing() {
     let run = fixture.run(RUN);
     let listing = fixture.run(["ls"]);
 
-    run.assert_refused(78, &["\"orders\"", "docs/operating/runbook.md"]);
+    run.assert_refused(78, &["\"orders\"", "docs/runbook.md"]);
     assert_eq!(listing.code, 0, "{listing:?}");
 }
 
@@ -80,7 +80,7 @@ fn changed_user_version_is_explained_only_by_a_foreign_table() {
         open(&fixture).execute_batch("DROP TABLE orders").unwrap();
         let alone = fixture.run(RUN);
 
-        shared.assert_refused(78, &[reason, "\"orders\"", "docs/operating/runbook.md"]);
+        shared.assert_refused(78, &[reason, "\"orders\"", "docs/runbook.md"]);
         assert!(doctor.stdout.contains("\"orders\""), "{doctor:?}");
         alone.assert_refused(78, &[reason]);
         assert!(!alone.stderr.contains("runbook"), "{alone:?}");
@@ -89,7 +89,7 @@ fn changed_user_version_is_explained_only_by_a_foreign_table() {
 
 /// Runs the runbook's statements as `sqlite3 -bail` does: it closes the file at the first error.
 fn follow_runbook(fixture: &Fixture) -> rusqlite::Result<()> {
-    let runbook = include_str!("../../../../docs/operating/runbook.md");
+    let runbook = include_str!("../../../../docs/runbook.md");
     let (_, section) = runbook.split_once("## The lock file has other tables").unwrap();
     let (_, block) = section.split_once("```sql").unwrap();
     let (statements, _) = block.split_once("```").unwrap();

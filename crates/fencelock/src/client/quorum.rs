@@ -18,6 +18,23 @@ use crate::types::Error;
 ///
 /// Each URL has its own password and database. The client connects on first use.
 ///
+/// # Restarts
+///
+/// A restarted server cannot vote for the maximum TTL plus one second. By default, that guard does
+/// not detect `FLUSHALL`, replacement by a long-running server, or a forward clock step after the
+/// restart. [`RestartGuard::Strict`] detects the first two.
+///
+/// `fencelock init` records the maximum TTL in the key `fencelock:!boot`, and a client with another
+/// value is refused. After `FLUSHALL`, let the old locks expire and run `init` again. To lower the
+/// maximum, stop all clients, let their locks expire, delete that key and run `init`.
+///
+/// # Split votes
+///
+/// Clients that ask at the same moment can split the vote. A call that does not wait then votes
+/// again if it won a server, which can take one or two request timeouts. Give a short job a
+/// `min_hold`, or a repeated vote can follow its release and run it again. On distant servers, wait
+/// for at least ten round trips.
+///
 /// # Examples
 ///
 /// ```

@@ -233,7 +233,7 @@ impl Backlog {
     }
 
     /// Returns the timeout of the cancelled calls with this wait limit, so that a call with another
-    /// limit keeps its place. This is rule 3 of `docs/concepts/waiting.md`.
+    /// limit keeps its place. This is rule 3 of `ARCHITECTURE.md`.
     fn inferred(&self, limit: Option<Duration>) -> Option<Duration> {
         if self.turns != Turns::Inferred {
             return None;

@@ -110,7 +110,7 @@ impl LeaseCell {
     /// Returns the action for `now`. A renewal that is nearly due counts as due. `expected` is how
     /// long the store may take to reply.
     ///
-    /// Its retries keep rule 4 of `docs/concepts/waiting.md`.
+    /// Its retries keep rule 4 of `ARCHITECTURE.md`.
     pub(crate) fn step(&self, schedule: RenewalSchedule, expected: Duration, now: Moment) -> Step {
         let mut tracked = self.tracked();
         if tracked.lease.state().is_final() {

@@ -12,7 +12,7 @@ use crate::support::{
     acquire, inspect, logged_problems, name, release, request, soon, store, take, wait_for, warm_up,
 };
 
-const GUIDE: &str = include_str!("../../../../docs/operating/postgres.md");
+const GUIDE: &str = include_str!("../../../../docs/postgres.md");
 
 /// Returns the guide's block of SQL that contains `text`.
 fn documented(text: &str) -> &'static str {

@@ -34,6 +34,9 @@ class TestStore:
     - A holder learns of `lose` at once. With a real store, that can take until the next renewal.
     - Requests take no time, and fail at once during an `outage` instead of timing out.
     - Other processes do not share it. In a forked child, a patched client gets an empty store.
+
+    If Django's `setUpTestData` takes a lock, it needs a `patch` of its own. If your locks are in
+    Django's test database instead, close the client before the runner drops that database.
     """
 
     __test__ = False  # pytest would collect the class by its name.

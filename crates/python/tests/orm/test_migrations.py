@@ -89,7 +89,7 @@ def migrate_with_alembic(db: Database, declaration: str) -> type:
 @pytest.mark.parametrize("orm", DECLARATIONS, indirect=True)
 @pytest.mark.parametrize(
     "source",
-    ["docs/guide/python-orm.md", "docstring", "Entry", "Narrow"],
+    ["docs/python-orm.md", "docstring", "Entry", "Narrow"],
     ids=["manual", "docstring", "missing-column", "narrow-column"],
 )
 def test_old_code_can_insert_after_the_migration(

@@ -29,6 +29,54 @@ use self::{common::ops::DialectOps, native::Native, plain::formats, symfony::Sym
 /// list. A guard is valid for as long in every dialect. Without release notifications, waiters poll
 /// with jitter and at lease expiry.
 ///
+/// A value that does not fit the dialect is never modified, and the call fails with `ForeignValue`.
+/// However, every dialect except `native`, `symfony` and Redisson's stores a plain string, and so
+/// treats any string as a lock.
+///
+/// # Features
+///
+/// `native` supports everything, and only it has barriers and revocation. On one server, the others
+/// support these features:
+///
+/// | Feature | Dialects |
+/// |---|---|
+/// | Mutex, registry | All except Redisson's semaphores and latch |
+/// | Several names at once | As for mutex, except `redisson-fair`, `redislock-fenced` |
+/// | Election | As for mutex; needs fencing tokens or `allow_unfenced` |
+/// | Re-entrant mutex | `redisson`, `redisson-fenced`, `redisson-spin` |
+/// | Read-write lock | `redisson-rw`, `symfony` |
+/// | Semaphore | `redisson-permits`, `redisson-semaphore` |
+/// | Latch | `redisson-latch` |
+/// | Fencing tokens | `redislock-fenced`, `redisson-fenced` |
+/// | Metadata, chosen tokens | `redislock`, `redislock-fenced` |
+/// | FIFO queue | `redisson-fair` |
+/// | Release notifications | `spring`, `python-redis-lock`, Redisson's except `redisson-spin` |
+///
+/// On a quorum, they have only mutexes, without fencing tokens or chosen tokens.
+///
+/// # Permissions
+///
+/// The manual has the ACL rules for `native` and `plain`. Other dialects need those of `plain` on
+/// their own keys, unless they are listed here. The listed ones need
+/// `+eval +evalsha +scan +info +pexpiretime +pexpireat +wait` and:
+///
+/// | Dialect | Commands | Keys besides `~NAME` | Channels |
+/// |---|---|---|---|
+/// | `redisson`, `redisson-spin` | `del exists get hdel hexists hget hgetall hincrby hlen hset pexpire pttl set` | `~{NAME}:*` | `&redisson_lock__channel:*` |
+/// | `redisson-fenced` | `del exists get hdel hexists hget hgetall hincrby hlen hset pexpire pttl set` | `~{NAME}:* ~redisson_lock_token:*` | `&redisson_lock__channel:*` |
+/// | `redisson-fair` | `del exists get hdel hexists hget hgetall hlen hset lindex lpop lrange lrem pexpire pttl rpush time zadd zincrby zrange zrem zscore` | `~{NAME}:* ~redisson_lock_queue:* ~redisson_lock_timeout:*` | `&redisson_lock__channel:*` |
+/// | `redisson-rw` | `del exists hdel hexists hget hkeys hlen hscan hset pexpire pttl set` | `~{NAME}:*` | `&redisson_rwlock:*` |
+/// | `redisson-permits`, `redisson-semaphore` | `decrby del exists get incrby set time zadd zcard zcount zrange zrangebyscore zrem zscore` | `~{NAME}:*` | `&redisson_sc:*` |
+/// | `redisson-latch` | `decrby del get hget hset pexpire set` | `~{NAME}:*` | `&redisson_countdownlatch__channel__*` |
+/// | `python-redis-lock` | `del get lpush pexpire pttl set` | `~lock:NAME ~lock-signal:NAME` | |
+/// | `redislock-fenced` | `del get pexpire pttl set` | `~NAME:fence` | |
+/// | `symfony` | `pexpireat time zadd zcount zrange zrem zremrangebyscore zscore del` | | |
+///
+/// `NAME` includes the key prefix, except in `python-redis-lock`. Notifications need
+/// `+publish +subscribe +unsubscribe`, plus `+spublish +ssubscribe +sunsubscribe` on a cluster. For
+/// `spring`, allow `&REGISTRY-channel*`. For the wakeups of `python-redis-lock`, allow
+/// `+blmove +exists`.
+///
 /// # Redisson's keys
 ///
 /// | Dialect | Value at `NAME` | Other keys | Channel |
@@ -61,7 +109,8 @@ pub enum Dialect {
     /// ticket of a chosen token, which contains the whole value.
     Redislock,
     /// bsm/redislock with `FenceKey`. The fencing counter is at `NAME:fence` unless the URL sets
-    /// `fence_key`. Multi-name locks are not supported.
+    /// `fence_key`. Multi-name locks are not supported. On a cluster, use a pattern in the lock's slot,
+    /// such as `{*}:fence`.
     ///
     /// Each grant, re-take or adoption increments the counter.
     RedislockFenced,
@@ -108,20 +157,30 @@ pub enum Dialect {
     /// explicit owner. A release by either library wakes the other's waiters.
     ///
     /// A mutex uses a fresh field, `UUID:0`. A re-entrant mutex uses your owner, so `UUID:THREAD`
-    /// shares a Java thread's lock, with the limits in `docs/migrating/java.md`. `mode` and owners
-    /// ending in `:write` or `:0` are reserved.
+    /// shares a Java thread's lock. That is unsafe, because Java can shorten the lease under a
+    /// valid guard. `mode` and owners ending in `:write` or `:0` are reserved.
+    ///
+    /// The four variants of `RLock` exclude each other. On a cluster, Redisson before 3.22 does not
+    /// publish to sharded channels, so Fencelock's waiters wait for its leases to expire.
     ///
     /// Redisson only counts an owner's holds, so Fencelock subtracts an expired hold when that hold
     /// or the last live one is released. It cannot do so if Java shares the owner, or if the hold
     /// was left to expire by `min_hold` or `leak`. The lock then lasts until its TTL ends.
     Redisson,
     /// Redisson's `RFencedLock`: an `RLock` with a separate fencing counter.
+    ///
+    /// Re-entry keeps the fencing token, whereas Redisson increments it.
     RedissonFenced,
     /// Redisson's spin lock: an `RLock` without release notifications.
     RedissonSpin,
     /// Redisson's `RFairLock`: an `RLock` with a wait queue. This dialect is not re-entrant.
+    ///
+    /// A dead Fencelock waiter blocks the queue for up to 15 s beyond the preceding lease, and a
+    /// dead Redisson waiter for five minutes. Redisson uses its clients' clocks here, so
+    /// synchronise them.
     RedissonFair,
     /// Redisson's `RReadWriteLock`, stored at the lock name as a hash of the readers or the writer.
+    /// It has no queue, so readers can starve writers.
     ///
     /// Keep readers' TTLs at or below Java's `lockWatchdogTimeout`. Even in Redisson 4.7, a Java
     /// reader's renewal cuts the lock's TTL to that value. If that process then dies, a writer can
@@ -138,9 +197,12 @@ pub enum Dialect {
     RedissonRw,
     /// Redisson's `RPermitExpirableSemaphore`. The free permit count is stored at the name, and
     /// held permits in a separate set. Supports only semaphores.
+    ///
+    /// Redisson uses its clients' clocks here, so synchronise them. `detach` is not supported.
     RedissonPermits,
     /// Redisson's `RSemaphore`, stored as a free permit count. Fencelock tracks the leases of its
-    /// own permits in a separate set. Supports only semaphores.
+    /// own permits in a separate set. Supports only semaphores. The first client sets the limit, which
+    /// cannot be checked or changed, and a crashed Java holder's permits are lost.
     ///
     /// To reset the semaphore from Java, stop its holders and also delete that set, which is
     /// `{NAME}:fencelock_permits`, or `NAME:fencelock_permits` if the name contains `{`. Otherwise
@@ -148,6 +210,8 @@ pub enum Dialect {
     RedissonSemaphore,
     /// Redisson's `RCountDownLatch`, stored at the name as the remaining count. Supports only
     /// latches. Set up each latch before use, because an uninitialised latch is open.
+    ///
+    /// It has no TTL, so clear an abandoned one with a forced release. Give each use a new name.
     RedissonLatch,
     /// Symfony Lock 5.2 and later (PHP), stored as a sorted set at the lock name. Supports shared
     /// locks.

@@ -1,6 +1,6 @@
 //! Checks scripting, ACL permissions and pub/sub for the store's dialect.
 //!
-//! The command lists follow `docs/operating/acl.md`.
+//! The command lists follow `docs/redis.md`.
 
 use fencelock_store::{doctor::Check, shell::quoted};
 use futures_util::future::join_all;

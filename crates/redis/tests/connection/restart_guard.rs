@@ -294,7 +294,7 @@ async fn grants_resume_once_info_is_allowed() {
 
 #[tokio::test]
 async fn documented_permissions_are_enough_for_both_forms() {
-    let page = include_str!("../../../../docs/operating/acl.md");
+    let page = include_str!("../../../../docs/redis.md");
     let line =
         page.lines().find(|line| line.starts_with("user fencelock on >secret resetchannels"));
     let rules = line.expect("the page has the rule").split_once(" on ").expect("rules").1;

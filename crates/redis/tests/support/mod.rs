@@ -47,7 +47,7 @@ pub(crate) fn key_of(dialect: Dialect, name: &LockName) -> Vec<u8> {
 
 /// Returns the commands that the ACL page grants for a dialect.
 pub(crate) fn documented_permissions(dialect: Dialect) -> Vec<String> {
-    let page = include_str!("../../../../docs/operating/acl.md");
+    let page = include_str!("../../../../docs/redis.md");
     let keys = if dialect == Dialect::Native { "~fencelock:* " } else { "~app:* " };
     let line = page.lines().find(|line| line.starts_with("user ") && line.contains(keys));
     let line = line.expect("the page has the line");

@@ -1,4 +1,4 @@
-//! The intervals in which `docs/reference/faults.md` admits weaker guarantees.
+//! The intervals in which `SAFETY.md` admits weaker guarantees.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Checks the fault tables in `docs/reference/faults.md` against the fault campaign.
+//! Checks the fault tables in `SAFETY.md` against the fault campaign.
 
 use std::{fs, path::Path};
 
@@ -18,10 +18,10 @@ fn read(path: &str) -> String {
 
 /// Returns the rows of every store's table.
 fn rows() -> Vec<Row> {
-    let text = read("docs/reference/faults.md");
+    let text = read("SAFETY.md");
     let is_row = |line: &&str| line.starts_with('|');
     let mut rows = Vec::new();
-    for section in text.split("\n## ").filter(|section| section.contains("\n| Fault |")) {
+    for section in text.split("\n### ").filter(|section| section.contains("\n| Fault |")) {
         let heading = section.lines().next().expect("a heading");
         let table = section.lines().skip_while(|line| !is_row(line)).take_while(is_row);
         rows.extend(table.skip(2).map(|line| parse(heading, line)));

@@ -123,7 +123,7 @@ impl Hold<'_> {
         let (guard, kept) = self.take_to_detach();
         guard.leak_to(&self.call.caller.client).await?;
 
-        // A take-over that fails may end the lease, as `SAFETY.md` says.
+        // A take-over that fails may end the lease, as `Mutex::chosen_token` says.
         let can_fail = self.call.run.time == Time::Faulty;
         let kept = (!can_fail).then_some(kept);
         let retaken = self.call.build().lock().await;

@@ -96,7 +96,7 @@ pub(crate) enum OwnerTokens {
     /// Holds that overlap share a token, and a later hold has no lower one.
     #[default]
     Shared,
-    /// The slow nodes of a quorum can give them different tokens, as `docs/operating/quorum.md` says.
+    /// The slow nodes of a quorum can give them different tokens, as `fencelock_quorum` documents.
     Unrelated,
 }
 

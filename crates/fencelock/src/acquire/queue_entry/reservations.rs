@@ -3,7 +3,7 @@
 //! Sets that kept nothing could pass their names to each other forever. A set therefore keeps its
 //! names briefly while another set's reservation blocks it. It gives them up at once for a holder,
 //! because it would otherwise block their users for a hold of unknown length. This is rule 1 of
-//! `docs/concepts/waiting.md`.
+//! `ARCHITECTURE.md`.
 //!
 //! A set without notifications keeps a reserved name until its next poll. A few such sets can make
 //! most tries for a free name fail, and dozens can leave all their names unused for seconds.

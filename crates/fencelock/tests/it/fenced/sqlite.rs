@@ -45,8 +45,8 @@ fn later_operation_needs_a_committed_first_one() {
 
 #[test]
 fn withdrawal_of_the_manual_needs_its_first_operation_and_can_be_reset() {
-    let page = include_str!("../../../../../docs/concepts/fencing.md");
-    let runbook = include_str!("../../../../../docs/operating/runbook.md");
+    let page = include_str!("../../../../../docs/fencing.md");
+    let runbook = include_str!("../../../../../docs/runbook.md");
     let mut statements = page.split('`').filter(|text| text.starts_with("UPDATE accounts"));
     let (first, later) = (statements.next().unwrap(), statements.next().unwrap());
     let reset = runbook.split('`').find(|text| text.starts_with("UPDATE accounts")).unwrap();

@@ -7,7 +7,7 @@ mod leader;
 mod payment;
 mod periodic;
 
-const GUIDE: &str = include_str!("../../../../../docs/guide/rust.md");
+const GUIDE: &str = include_str!("../../../../../docs/rust.md");
 
 /// Fails unless the first Rust example under `heading` is part of `source`.
 #[track_caller]

@@ -13,6 +13,16 @@ use super::{Query, config};
 ///
 /// [`Replicas`](Self::Replicas) and [`Disk`](Self::Disk) are *strict*: they also cover renewals,
 /// downgrades and new limits, and fail while a replica is missing. A cluster supports neither.
+///
+/// A grant that is not acknowledged is undone, and a call that may still wait tries again. Without
+/// a wait limit, a connected client with a strict setting gives up after 30 s. Until the grant is
+/// undone, other callers find the lock busy, and a failover can restore it. They can then skip a
+/// job that nobody runs.
+///
+/// A grant may first wait for another caller's acknowledgement, so a call can end up to three times
+/// `acknowledge_within` after its wait limit. With a strict setting, make `request_timeout` two and
+/// a half times `acknowledge_within`. For `fsync=yes` with `appendfsync everysec`, use
+/// `acknowledge_within=2s&request_timeout=5s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
 pub enum Acknowledge {

@@ -110,7 +110,7 @@ async fn closed_store_follows_no_redirection() {
 /// Includes slot migration and notifications.
 #[tokio::test]
 async fn documented_permissions_are_enough() {
-    let permissions = include_str!("../../../../../docs/operating/acl.md");
+    let permissions = include_str!("../../../../../docs/redis.md");
     let after = permissions.split("A Cluster user also needs").nth(1).expect("the page lists them");
     let more = after.split('`').nth(1).expect("a code span");
     let line =

@@ -1,4 +1,4 @@
-//! Tests that the permissions in `docs/operating/acl.md` are sufficient and necessary, and that
+//! Tests that the permissions in `docs/redis.md` are sufficient and necessary, and that
 //! errors name the missing one. `partial` tests what a denied operation leaves behind.
 
 mod denials;

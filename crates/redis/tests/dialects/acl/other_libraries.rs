@@ -1,4 +1,4 @@
-//! Tests the permissions that `docs/operating/acl.md` lists for other libraries' dialects.
+//! Tests the permissions that the documentation of `Dialect` lists for other libraries' dialects.
 
 use std::sync::Arc;
 
@@ -12,10 +12,13 @@ use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Store as _, StoreError, WakeupSink};
 use fencelock_testkit::RedisServer;
 
-/// Returns a dialect's row in the ACL page: its commands, its keys other than `~n`, and its
+/// Returns a dialect's row in the table of permissions: its commands, its keys other than `~n`, and its
 /// channels.
 fn row(dialect: Dialect) -> (Vec<String>, Vec<String>, Vec<String>) {
-    let page = include_str!("../../../../../docs/operating/acl.md");
+    let source = include_str!("../../../src/dialects/mod.rs");
+    let (_, section) = source.split_once("# Permissions").expect("the section");
+    let page = section.replace("/// ", "");
+
     let named = format!("`{dialect}`");
     let line = page.lines().find(|line| {
         line.starts_with("| `") && line.split('|').nth(1).is_some_and(|cell| cell.contains(&named))

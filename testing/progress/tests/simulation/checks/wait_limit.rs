@@ -1,4 +1,4 @@
-//! Checks the bounds of "A call returns late" in `docs/operating/timeouts.md`.
+//! Checks the bounds that `Mutex::wait` documents.
 //!
 //! No seed has a new connection or acknowledgements, so the checks allow no time for those.
 
