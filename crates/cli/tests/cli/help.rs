@@ -61,7 +61,7 @@ fn manual_pages_have_the_table_of_exit_codes() {
 }
 
 #[test]
-#[ignore = "needs Python"]
+#[ignore = "needs Python 3.10"]
 fn command_reference_is_current_needs_python310() {
     let page = include_str!("../../../../docs/reference/commands.md");
     let mut generator =
