@@ -44,7 +44,11 @@ def replace(name: str, text: str) -> None:
 
 def replace_headline(cells: Sequence[str]) -> None:
     old = re.compile(f"^{re.escape(row(cells[:1]))}.*", re.MULTILINE)
-    text, count = old.subn(row(cells), RESULTS.read_text("utf-8"))
+
+    # The generated tables, which follow the summary, can have rows with the same first cell.
+    summary, marker, rest = RESULTS.read_text("utf-8").partition("<!-- begin:")
+    summary, count = old.subn(row(cells), summary)
     if count != 1:
-        raise RuntimeError(f"{RESULTS} needs exactly one row for {cells[0]!r}")
-    RESULTS.write_text(text, "utf-8")
+        raise RuntimeError(f"the summary in {RESULTS} needs exactly one row for {cells[0]!r}")
+
+    RESULTS.write_text(f"{summary}{marker}{rest}", "utf-8")

@@ -11,7 +11,12 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack, contextmanager
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    ExitStack,
+    contextmanager,
+)
 from functools import partial
 
 import psycopg
@@ -32,7 +37,9 @@ TAKE_LEASE = (
     "DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at "
     "WHERE leases.expires_at < now() RETURNING name"
 )
-END_LEASE = "UPDATE leases SET expires_at = '-infinity' WHERE name = %s AND owner = %s RETURNING name"
+END_LEASE = (
+    "UPDATE leases SET expires_at = '-infinity' WHERE name = %s AND owner = %s RETURNING name"
+)
 
 
 def connect(kind: str, url: str) -> NewLock:
