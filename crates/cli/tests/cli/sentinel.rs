@@ -62,6 +62,16 @@ fn wait_outlasts_the_connection_limit_of_a_sentinel() {
 }
 
 #[test]
+fn doctor_names_the_parameter_for_a_sentinels_password() {
+    let primary = RedisServer::start();
+    let sentinel = sentinel_of(&primary).password("other").start();
+
+    let ended = fixture(&format!("redis+sentinel://{}/main", sentinel.addr())).run(["doctor"]);
+
+    assert!(ended.stdout.contains("correct sentinel_user and sentinel_pass"), "{ended:?}");
+}
+
+#[test]
 fn password_file_replaces_only_the_password_of_the_primary() {
     let primary = RedisServer::builder().acl_user("app", "on >secret ~* &* +@all").start();
     let sentinel = sentinel_of(&primary).password("other").start();

@@ -8,7 +8,7 @@ use redis::Value;
 
 use super::{
     Members, Setup,
-    advice::Advice,
+    advice::{Advice, CREDENTIALS},
     identity::Monitored,
     server::{Server, field, text},
 };
@@ -225,10 +225,20 @@ async fn promotion(
     Check::ok(FAILOVER, format!("{promotable} of {} replicas can be promoted", replicas.len()))
 }
 
+/// A Sentinel does not use the credentials at the start of the URL.
+fn name_own_credentials(mut check: Check) -> Check {
+    if check.fix.as_deref() == Some(CREDENTIALS) {
+        check.fix = Some("correct sentinel_user and sentinel_pass in the URL".to_owned());
+    }
+    check
+}
+
 async fn vote(setup: &Setup<'_>, service: &Service, at: &(String, u16)) -> Result<Vote, Check> {
     let is_in_url = service.sentinels.contains(at);
     let announced = (!is_in_url).then_some(Announced::Sentinel);
-    let sentinel = Server::connect(&service.url(setup.url, at), announced, setup.by).await?;
+    let url = service.url(setup.url, at);
+    let sentinel =
+        Server::connect(&url, announced, setup.by).await.map_err(name_own_credentials)?;
 
     if let Some(mode @ ("standalone" | "cluster")) = sentinel.mode() {
         let address = &sentinel.address;
