@@ -113,7 +113,6 @@ Ctrl-C again during the delay, which then lasts at least 2s.
 
 Signals and nested calls work as `fencelock run --help` describes. Processes that
 COMMAND leaves running get at most 1s before their TERM if COMMAND has failed.
-`elect` logs each term, unless it has -q.
 
 A store error at start-up is fatal (64, 69, 77 or 78). After that, a candidate
 waits for the store to recover. If the store refuses its password, a waiting

@@ -112,6 +112,8 @@ pub(crate) struct SignalArgs {
 #[derive(Debug, Args)]
 pub(crate) struct MetaArgs {
     /// Attach metadata for `show` (repeatable)
+    ///
+    /// Every client of the store can read it, so keep secrets out of it.
     #[arg(long, value_name = "KEY=VALUE")]
     pub(super) meta: Vec<String>,
     /// Name the holder in `show`, `ls` and `top`
@@ -196,6 +198,8 @@ pub(crate) struct StoreArgs {
 #[derive(Debug, Args)]
 pub(crate) struct OutputArgs {
     /// Print JSON lines (run, elect: to stderr)
+    ///
+    /// `fencelock show --help` describes the fields.
     #[arg(long)]
     pub(super) json: bool,
     /// Suppress warnings and progress messages

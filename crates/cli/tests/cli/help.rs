@@ -70,7 +70,11 @@ fn command_reference_is_current_needs_python310() {
 
     let generated = finish(&mut Process::spawn(generator));
 
-    assert!(generated.stdout == page, "run `testing/commands`: {}", generated.stderr);
+    assert!(
+        generated.stdout == page,
+        "regenerate it as CONTRIBUTING.md says: {}",
+        generated.stderr
+    );
 }
 
 #[test]

@@ -65,8 +65,8 @@ async fn operations_that_store_nothing_do_not_create_it_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 async fn the_documented_definition_and_privileges_suffice_needs_extended_needs_postgres() {
     let server = Postgres::start();
-    server.sql("CREATE ROLE app LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC");
-    let app = store(&format!("{}?user=app&schema=fencelock", server.url()));
+    server.sql("CREATE ROLE locks LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC");
+    let app = store(&format!("{}?user=locks&schema=fencelock", server.url()));
     let error = acquire(&app, &request("job")).await.unwrap_err();
     assert_eq!(error.kind(), StoreErrorKind::Denied);
     assert!(error.to_string().contains("`fencelock init` as the database's owner"), "{error}");
@@ -98,13 +98,13 @@ async fn the_documented_definition_and_privileges_suffice_needs_extended_needs_p
 #[ignore = "needs PostgreSQL"]
 async fn the_documented_backup_has_the_table_but_no_lease_needs_postgres() {
     let server = Postgres::start();
-    server.sql("CREATE ROLE app LOGIN; CREATE ROLE owner LOGIN");
+    server.sql("CREATE ROLE locks LOGIN; CREATE ROLE owner LOGIN");
     server.sql("CREATE DATABASE shop OWNER owner");
     let (table, grants) = (documented("CREATE TABLE"), documented("GRANT"));
     let mut psql = server.psql();
     psql.args(["-c", "\\connect shop owner", "-c", table, "-c", grants]);
     assert!(psql.status().unwrap().success());
-    let app = store(&format!("{}?user=app&dbname=shop&schema=fencelock", server.url()));
+    let app = store(&format!("{}?user=locks&dbname=shop&schema=fencelock", server.url()));
     let _ = take(&app, "job").await;
 
     let line = GUIDE.lines().find(|line| line.starts_with("pg_dump ")).unwrap();

@@ -223,7 +223,7 @@ async fn connection_opened_across_a_failover_is_not_used() {
     assert!(!requests.iter().any(of_locks), "the old primary received a request: {requests:?}");
 }
 
-/// `docs/redis.md` relies on this behaviour of Sentinel.
+/// The crate's documentation of failovers relies on this behaviour of Sentinel.
 #[tokio::test]
 async fn sentinel_closes_the_connections_to_a_demoted_server() {
     let service = Replicated::start(1);
