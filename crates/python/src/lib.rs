@@ -37,7 +37,6 @@ mod package;
 mod password;
 mod platform;
 mod process;
-mod runtime;
 mod settings;
 mod site;
 mod statics;

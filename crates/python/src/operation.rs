@@ -1,12 +1,11 @@
 //! Runs one future for a Python caller.
 //!
 //! The caller polls the future first, so a request is sent without a thread switch, and a SQLite
-//! transaction usually completes at once. Later polls happen in the [`Runtime`] and do not need the
-//! GIL. A thread waits for the result by driving that runtime, or else on a condition variable. An
-//! event loop waits on the socket of its [`Notifier`]. No operation has a descriptor of its own.
+//! transaction usually completes at once. Later polls happen on the runtime's thread and do not
+//! need the GIL. A thread waits for the result on a condition variable, and an event loop waits on
+//! the socket of its [`Notifier`]. No operation has a descriptor of its own.
 
 use std::{
-    future::poll_fn,
     io::{Read as _, Write as _},
     mem,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -21,6 +20,7 @@ use std::{
 
 use fencelock::store::rt::IgnorePoison;
 use pyo3::prelude::*;
+use tokio::runtime::Handle;
 
 use crate::{
     caller, error, exit, gevent, log, metrics,
@@ -28,7 +28,6 @@ use crate::{
     password,
     platform::{self, Descriptor, Socket},
     process::{Local, Process, locked},
-    runtime::{Dependant, Runtime},
 };
 
 /// How often a waiting thread runs signal handlers and looks for an exception that was set on it.
@@ -44,7 +43,7 @@ pub(crate) fn raise_pending(py: Python<'_>) -> PyResult<()> {
 type Output = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 
 struct Task {
-    runtime: &'static Runtime,
+    runtime: &'static Handle,
     state: Mutex<State>,
     finished: Condvar,
     is_scheduled: AtomicBool,
@@ -54,19 +53,7 @@ struct Task {
 struct State {
     future: Option<Pin<Box<dyn Future<Output = Output> + Send>>>,
     output: Option<Output>,
-    listener: Listener,
-    /// Set while the future is pending and its caller does not drive the runtime.
-    dependant: Option<Dependant>,
-}
-
-/// Whom to tell when the future completes.
-#[derive(Default)]
-enum Listener {
-    #[default]
-    Thread,
-    /// The thread that is driving the runtime.
-    Driver(Waker),
-    Loop(Arc<Completions>, usize),
+    listener: Option<(Arc<Completions>, usize)>,
 }
 
 impl Task {
@@ -84,60 +71,23 @@ impl Task {
 
         state.output = Some(output);
         state.future = None;
-        state.dependant = None;
         true
     }
 
-    /// Polls the future on the calling thread, and returns `true` if that completed it.
-    fn start(self: &Arc<Self>) -> bool {
+    /// Polls the future, on the calling thread if possible. Returns `true` if that completed it.
+    fn start(self: &Arc<Self>, listener: Option<(Arc<Completions>, usize)>) -> bool {
         if !caller::can_enter_runtime() {
+            // Set the listener first, because the runtime's thread may complete the future at once.
+            locked(&self.state).listener = listener;
             self.wake_by_ref();
             return false;
         }
 
-        let _entered = self.runtime.handle().enter();
+        let _entered = self.runtime.enter();
         let mut state = locked(&self.state);
         self.poll(&mut state);
-        state.future.is_none()
-    }
-
-    /// Leaves the future to the runtime's thread, unless it is complete. Returns `true` if it is.
-    fn hand_over(&self, listener: Listener) -> bool {
-        let mut state = locked(&self.state);
-        if state.future.is_none() {
-            return true;
-        }
-
         state.listener = listener;
-        state.dependant = Some(self.runtime.depend());
-        false
-    }
-
-    /// Starts the future, and waits for one check interval at most. Returns `true` if it is complete.
-    fn start_and_wait(self: &Arc<Self>) -> bool {
-        if self.start() {
-            return true;
-        }
-
-        let limited = async {
-            let _elapsed = tokio::time::timeout(CHECK_INTERVAL, self.completed()).await;
-        };
-        let has_waited = caller::can_enter_runtime() && self.runtime.try_drive(limited);
-
-        let is_complete = self.hand_over(Listener::Thread);
-        if is_complete || has_waited { is_complete } else { self.wait() }
-    }
-
-    fn completed(&self) -> impl Future<Output = ()> {
-        poll_fn(|cx| {
-            let mut state = locked(&self.state);
-            if state.future.is_none() {
-                return Poll::Ready(());
-            }
-
-            state.listener = Listener::Driver(cx.waker().clone());
-            Poll::Pending
-        })
+        state.future.is_none()
     }
 
     /// Waits for one check interval at most, and returns `true` if the future is complete.
@@ -157,23 +107,22 @@ impl Task {
         if !has_completed {
             return;
         }
-        let listener = mem::take(&mut state.listener);
+        let listener = state.listener.take();
         drop(state);
 
         match listener {
-            Listener::Thread => self.finished.notify_all(),
-            Listener::Driver(waker) => waker.wake(),
-            Listener::Loop(completions, key) => completions.push(key),
+            Some((completions, key)) => completions.push(key),
+            None => self.finished.notify_all(),
         }
     }
 }
 
 impl Wake for Task {
     fn wake(self: Arc<Self>) {
-        // Replies arrive on the thread that drives the runtime, where spawning makes no system call.
+        // Replies arrive on the runtime's thread, where spawning makes no system call.
         let was_scheduled = self.is_scheduled.swap(true, Ordering::AcqRel);
         if !was_scheduled {
-            self.runtime.handle().spawn(async move { self.resume() });
+            self.runtime.spawn(async move { self.resume() });
         }
     }
 }
@@ -218,7 +167,10 @@ impl Operation {
 
     fn block_thread(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let task = self.task(py)?;
-        let mut is_complete = py.detach(|| task.start_and_wait());
+        let mut is_complete = py.detach(|| {
+            let completed_at_once = task.start(None);
+            completed_at_once || task.wait()
+        });
 
         while !is_complete {
             raise_pending(py)?;
@@ -227,11 +179,6 @@ impl Operation {
 
             // A signal handler may have forked.
             let task = self.task(py)?;
-            if task.runtime.is_interrupted() {
-                let message = "a signal handler has interrupted another call on this thread";
-                return Err(error::new(py, "Unavailable", message));
-            }
-
             is_complete = py.detach(|| task.wait());
         }
 
@@ -262,11 +209,8 @@ impl Operation {
     /// Starts the operation. Returns `True` if it is complete, or else reports `key` when it is.
     fn start(&self, py: Python<'_>, notifier: &Notifier, key: usize) -> PyResult<bool> {
         let task = self.task(py)?;
-        let listener = match notifier.completions.get() {
-            Some(completions) => Listener::Loop(Arc::clone(completions), key),
-            None => Listener::Thread,
-        };
-        Ok(py.detach(|| task.start() || task.hand_over(listener)))
+        let listener = notifier.completions.get().map(|completions| (Arc::clone(completions), key));
+        Ok(py.detach(|| task.start(listener)))
     }
 
     /// Takes the result of a complete operation.
@@ -286,7 +230,7 @@ impl Operation {
     fn cancel(&self) {
         if let Some(task) = self.0.get() {
             let state = mem::take(&mut *locked(&task.state));
-            caller::drop_within(task.runtime.handle(), state);
+            caller::drop_within(task.runtime, state);
         }
     }
 }

@@ -1,16 +1,19 @@
 //! The state that belongs to one process, and that a forked child must replace.
 
 use std::{
+    future::pending,
     io, iter, mem,
-    sync::{Arc, Mutex, MutexGuard, OnceLock},
+    sync::{Mutex, MutexGuard, OnceLock},
+    thread,
 };
 
 use fencelock::store::rt::{self, IgnorePoison};
 use pyo3::Python;
+use tokio::runtime::{Builder, Handle};
 
 use crate::{
     caller, dropped::Dropped, exit::Exit, log::Log, metrics::Samples, operation::Notifiers,
-    password, runtime::Runtime,
+    password,
 };
 
 static FIRST: OnceLock<Process> = OnceLock::new();
@@ -19,7 +22,7 @@ static FIRST: OnceLock<Process> = OnceLock::new();
 #[derive(Default)]
 pub(crate) struct Process {
     id: u32,
-    runtime: OnceLock<Arc<Runtime>>,
+    runtime: OnceLock<Handle>,
     pub(crate) log: Log,
     pub(crate) samples: Samples,
     pub(crate) exit: Exit,
@@ -51,14 +54,18 @@ impl Process {
         self.id != rt::process_id()
     }
 
-    /// Returns the runtime, starting it on first use.
-    pub(crate) fn runtime(&self, _py: Python<'_>) -> io::Result<&Runtime> {
-        if let Some(runtime) = self.runtime.get() {
-            return Ok(runtime);
+    /// Returns the runtime, starting its thread on first use. The thread never stops.
+    pub(crate) fn runtime(&self, _py: Python<'_>) -> io::Result<&Handle> {
+        if let Some(handle) = self.runtime.get() {
+            return Ok(handle);
         }
 
-        let runtime = Runtime::start()?;
-        Ok(self.runtime.get_or_init(|| runtime))
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let handle = runtime.handle().clone();
+
+        let thread = thread::Builder::new().name("fencelock-io".to_owned());
+        thread.spawn(move || runtime.block_on(pending::<()>()))?;
+        Ok(self.runtime.get_or_init(|| handle))
     }
 }
 
@@ -88,7 +95,7 @@ impl<T: Send + 'static> Drop for Local<T> {
         if self.process.is_inherited() {
             mem::forget(self.value.take());
         } else if let Some(runtime) = self.process.runtime.get() {
-            caller::drop_within(runtime.handle(), self.value.take());
+            caller::drop_within(runtime, self.value.take());
         }
     }
 }

@@ -54,9 +54,7 @@ def test_dropping_a_client_in_a_hook_still_waits_for_its_releases(name: str) -> 
     assert seconds > 0.2
 
 
-def test_call_in_a_c_signal_handler_does_not_wait_for_the_call_that_it_interrupted(
-    name: str,
-) -> None:
+def test_c_signal_handler_can_call_while_the_call_that_it_interrupted_waits(name: str) -> None:
     with redis_server() as server:
         assert output_of("exit_during_call", server.url, server.process.pid, name) == "done\n"
 

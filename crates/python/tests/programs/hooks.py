@@ -253,8 +253,7 @@ def exit_during_call(url: str, server: int, name: str) -> None:
     @ctypes.CFUNCTYPE(None, ctypes.c_int)
     def handler(_: int) -> None:
         os.kill(server, signal.SIGCONT)
-        with suppress(fencelock.Unavailable):
-            locks.inspect(name)
+        locks.inspect(name)
 
         print("done", flush=True)
         os._exit(0)
