@@ -106,9 +106,9 @@ fn observe(table: &LockTable, history: &History, now: StoreNow, moved: bool) {
         Mode::Owned(owner) => {
             shares.is_empty() || shared.is_some_and(|shared| shared.owner.as_ref() == Some(owner))
         }
-        Mode::Permits { permits, .. } => shared.is_none_or(|shared| {
+        Mode::Permits { permits, limit } => shared.is_none_or(|shared| {
             let used: u32 = shares.iter().map(|share| share.weight).sum();
-            used + permits <= shared.limit.unwrap_or(0)
+            used + permits <= shared.limit.unwrap_or(0).min(*limit)
         }),
         _ => false,
     };

@@ -29,7 +29,7 @@ fn every_primitive_works_without_a_runtime() {
         let permit = gpus.acquire_many(3).unwrap();
         let change = gpus.set_limit(8).unwrap();
         assert_eq!((change.before, change.used), (Some(4), 3));
-        assert_eq!(gpus.try_acquire().unwrap_err().kind(), ErrorKind::Config);
+        assert!(gpus.try_acquire_many(2).unwrap_err().is_busy(), "its own limit still applies");
         let more = other.semaphore("gpu", 8).enqueue_many(5).unwrap().granted().unwrap();
         assert_eq!((permit.permits(), more.permits()), (3, 5));
         assert_eq!(Outcome::from(permit.release()), Outcome::Done);
