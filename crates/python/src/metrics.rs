@@ -19,7 +19,7 @@ use metrics_0_25::{
 use pyo3::{prelude::*, types::PyTuple};
 
 use crate::{
-    exit,
+    exit, operation,
     process::{Process, locked},
 };
 
@@ -38,6 +38,12 @@ pub(crate) struct Samples {
     is_announced: AtomicBool,
     /// Lets one thread export at a time, so that a gauge's values arrive in order.
     is_exporting: AtomicBool,
+}
+
+impl Samples {
+    fn has_pending(&self) -> bool {
+        !locked(&self.buffer).pending.is_empty()
+    }
 }
 
 #[derive(Default)]
@@ -83,18 +89,18 @@ pub(crate) fn flush(py: Python<'_>) -> PyResult<()> {
 }
 
 fn export_pending(py: Python<'_>, samples: &Samples) -> PyResult<()> {
-    loop {
-        let pending = mem::take(&mut locked(&samples.buffer).pending);
-        if pending.is_empty() {
-            return Ok(());
-        }
+    while samples.has_pending() {
+        // A signal that arrived during the wait would raise inside the exporter, and lose the batch.
+        operation::raise_pending(py)?;
 
+        let pending = mem::take(&mut locked(&samples.buffer).pending);
         let batch = to_python(py, &pending)?;
         let exporters: Vec<_> = locked(&EXPORTERS).iter().map(|it| it.clone_ref(py)).collect();
         for export in exporters {
             exit::guarded(py, || export.call1(py, (&batch,)))?;
         }
     }
+    Ok(())
 }
 
 /// Returns a tuple of `fencelock._exporters.Sample`.

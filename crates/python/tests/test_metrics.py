@@ -60,8 +60,19 @@ def test_concurrent_first_calls_register_the_names_once() -> None:
     run(program("metrics", "start_on_several_threads"))
 
 
-def test_exception_of_a_signal_handler_reaches_the_caller() -> None:
-    run(program("metrics", "interrupt_an_export"))
+@pytest.mark.needs_linux
+def test_child_can_start_what_its_parent_was_starting() -> None:
+    run(program("metrics", "fork_during_the_start"))
+
+
+@pytest.mark.parametrize("method", ["labels", "observe"])
+def test_exception_of_a_signal_handler_reaches_the_caller(method: str) -> None:
+    run(program("metrics", "interrupt_an_export", method))
+
+
+@pytest.mark.needs_linux
+def test_interrupted_waiter_leaves_the_gauge() -> None:
+    run(program("metrics", "interrupt_a_wait"))
 
 
 @pytest.mark.parametrize(

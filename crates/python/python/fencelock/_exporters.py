@@ -71,6 +71,8 @@ class Exporter:
     def _add_series(self, name: str, labels: Labels) -> Record:
         try:
             record = self.open_series(self.metrics[name], dict(labels))
+        except TimeoutError:
+            raise  # This is an `OSError` too, but it comes from a signal handler.
         except OSError:
             # Multiprocess mode needs files. The caller's lock must not fail for want of them.
             logging.getLogger("fencelock").exception("cannot export %s", name)
@@ -164,9 +166,6 @@ class OpenTelemetry(Exporter):
         for (name, labels), level in self._levels.copy().items():
             if name == gauge:
                 yield Observation(level, dict(labels))
-
-
-BY_EXTRA: dict[str, type[Exporter]] = {"opentelemetry": OpenTelemetry, "prometheus": Prometheus}
 
 
 def start(exporter: Exporter) -> None:

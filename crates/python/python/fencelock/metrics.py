@@ -3,14 +3,15 @@
 Nothing is measured until you call one of these functions. A second call does nothing.
 """
 
-import threading
+import _thread
 
-from . import _exporters
+from . import _exporters, _platform
 
 __all__ = ["use_opentelemetry", "use_prometheus"]
 
 _started: set[str] = set()
-_starting = threading.Lock()
+_starting = _thread.RLock()
+_platform.hold_during_forks(_starting, timeout=2)
 
 
 def use_prometheus() -> None:
@@ -35,7 +36,7 @@ def use_prometheus() -> None:
     Raises:
         ImportError: The library is missing. Install `fencelock[prometheus]`.
     """
-    _start("prometheus")
+    _start(_exporters.Prometheus, extra="prometheus")
 
 
 def use_opentelemetry() -> None:
@@ -63,19 +64,19 @@ def use_opentelemetry() -> None:
     Raises:
         ImportError: The library is missing. Install `fencelock[opentelemetry]`.
     """
-    _start("opentelemetry")
+    _start(_exporters.OpenTelemetry, extra="opentelemetry")
 
 
-def _start(library: str) -> None:
+def _start(library: type[_exporters.Exporter], extra: str) -> None:
     with _starting:
-        if library not in _started:
-            _exporters.start(_create_exporter(library))
-            _started.add(library)
+        if extra in _started:
+            return
 
+        try:
+            exporter = library()
+        except ModuleNotFoundError as error:
+            message = f"{error}; install it with `pip install 'fencelock[{extra}]'`"
+            raise ModuleNotFoundError(message, name=error.name) from None
 
-def _create_exporter(library: str) -> _exporters.Exporter:
-    try:
-        return _exporters.BY_EXTRA[library]()
-    except ModuleNotFoundError as error:
-        message = f"{error}; install it with `pip install 'fencelock[{library}]'`"
-        raise ModuleNotFoundError(message, name=error.name) from None
+        _exporters.start(exporter)
+        _started.add(extra)

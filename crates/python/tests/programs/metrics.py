@@ -2,11 +2,14 @@
 
 import multiprocessing
 import os
+import signal
 import sys
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from unittest.mock import patch
 
 import fencelock
 from fencelock import testing
@@ -72,7 +75,7 @@ def start_waiter(locks: fencelock.Client, name: str) -> threading.Thread:
 
 def in_child(function: Callable[[], None]) -> None:
     """Runs a function in a forked child, which exits without running any hook."""
-    child = multiprocessing.get_context("fork").Process(target=function)
+    child = multiprocessing.get_context("fork").Process(target=function, daemon=True)
     child.start()
     child.join(LIMIT)
     assert child.exitcode == 0
@@ -193,20 +196,63 @@ def start_on_several_threads() -> None:
     assert [sample.value for family in selected.collect() for sample in family.samples] == [1]
 
 
-def interrupt_an_export() -> None:
+def interrupt_an_export(method: str) -> None:
     """Raises where a handler could, with the exception that a time limit often has."""
     import pytest
     from prometheus_client import Histogram
 
-    def interrupt(*_: object) -> None:
-        raise TimeoutError
+    original = getattr(Histogram, method)
+    interruptions = [TimeoutError()]
 
-    Histogram.observe = interrupt
-    fencelock.metrics.use_prometheus()
+    def interrupt_once(*args: object, **labels: str) -> object:
+        if interruptions:
+            raise interruptions.pop()
+        return original(*args, **labels)
+
+    setattr(Histogram, method, interrupt_once)
+    read = prometheus()
     locks = fencelock.connect("memory:")
 
     with pytest.raises(TimeoutError):
         locks.lock("job", ttl=LONG_TTL).acquire()
 
-    Histogram.observe = lambda *_: None
     eventually(lambda: locks.inspect("job") is None)
+    locks.lock("job").acquire().release()
+    assert read("acquire_seconds") >= 1
+
+
+def interrupt_a_wait() -> None:
+    """Sends Ctrl-C just before a grant, so that it is pending when the wait ends."""
+    read = prometheus()
+    locks = fencelock.connect("memory:")
+    held = locks.lock("job").acquire()
+
+    def interrupt_and_release() -> None:
+        eventually(lambda: read("waiters") == 1)
+        os.kill(os.getpid(), signal.SIGINT)
+        held.release()
+
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    threading.Thread(target=interrupt_and_release).start()
+    with suppress(KeyboardInterrupt), locks.lock("job"):
+        time.sleep(LIMIT)
+
+    eventually(lambda: read("waiters") == 0)
+
+
+def fork_during_the_start() -> None:
+    from prometheus_client import REGISTRY
+
+    register = REGISTRY.register
+    is_registering = threading.Event()
+
+    def register_slowly(collector: object) -> None:
+        is_registering.set()
+        time.sleep(0.2)
+        register(collector)
+
+    with patch.object(REGISTRY, "register", register_slowly):
+        threading.Thread(target=fencelock.metrics.use_prometheus).start()
+        is_registering.wait()
+
+        in_child(fencelock.metrics.use_prometheus)
