@@ -234,7 +234,7 @@ def test_leads_again_after_logins_were_refused(
     with fencelock.connect(private_server.url) as locks:
         work = in_turn(lock_out, lambda _: "done")
         candidate = in_background(lambda: lead(locks, "scheduler", work, ttl=2))
-        eventually(lambda: "campaigning again error" in caplog.text or candidate.done())
+        eventually(lambda: "a campaign failed" in caplog.text or candidate.done())
 
         admin.execute_command("ACL SETUSER default on")
 
@@ -271,6 +271,23 @@ def test_invalid_ttl_is_raised_after_the_first_contact_too(
 def test_candidacy_inside_its_own_lock_is_refused(lead: Lead, locks: Client, name: str) -> None:
     with locks.lock(name), pytest.raises(fencelock.AlreadyHeld):
         lead(locks, name, fail)
+
+
+def test_async_candidacy_inside_its_own_lock_is_refused(locks: Client, name: str) -> None:
+    async def main() -> None:
+        async with locks.lock(name):
+            await locks.leader_async(name, fail)
+
+    with pytest.raises(fencelock.AlreadyHeld):
+        asyncio.run(main())
+
+
+def test_async_work_cannot_wait_for_its_own_lock(locks: Client, name: str) -> None:
+    async def work(_held: Guard) -> None:
+        await locks.lock(name, wait=LIMIT).acquire_async()
+
+    with pytest.raises(fencelock.AlreadyHeld):
+        asyncio.run(locks.leader_async(name, work))
 
 
 def test_wrong_arguments_are_refused_before_any_wait(store: testing.TestStore) -> None:
@@ -465,3 +482,24 @@ if sys.version_info >= (3, 11):  # Earlier versions do not count a task's cancel
             assert candidate.cancelled()
 
         asyncio.run(main())
+
+    @pytest.mark.parametrize("end_term", [testing.TestStore.lose, testing.TestStore.revoke])
+    def test_stands_again_after_the_work_has_handled_a_failed_task_group(
+        store: testing.TestStore, end_term: Callable[[testing.TestStore, str], object]
+    ) -> None:
+        async def fail_soon() -> None:
+            await asyncio.sleep(0)
+            raise RuntimeError("one job failed")
+
+        async def first_term(held: Guard) -> None:
+            with suppress(Exception):
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(fail_soon())
+
+            end_term(store, "scheduler")
+            await held.wait_revoked_async()
+            await asyncio.sleep(0 if held.is_valid else LIMIT)
+
+        work = in_turn(first_term, lambda _: asyncio.sleep(0, "second term"))
+
+        assert asyncio.run(store.client().leader_async("scheduler", work)) == "second term"

@@ -2,6 +2,7 @@
 
 import signal
 import socket
+import subprocess
 import sys
 import urllib.request
 from pathlib import Path
@@ -11,7 +12,7 @@ import pytest
 import fencelock
 from examples import example_with, save
 from servers import redis_server
-from support import LIMIT, eventually, started, waiting
+from support import LIMIT, eventually, run, started, waiting
 
 pytestmark = pytest.mark.needs_extended
 
@@ -41,6 +42,23 @@ import scheduler
 def app(environ, respond):
     respond("200 OK", [])
     return []
+"""
+
+FAILING_CLEAN_UP = """
+is_leading = asyncio.Event()
+
+async def send_reminders(held):
+    try:
+        is_leading.set()
+        await held.wait_lost_async()
+    finally:
+        raise ConnectionError("the last flush failed")
+
+async def main():
+    async with lifespan(app):
+        await is_leading.wait()
+
+asyncio.run(main())
 """
 
 PATCH = "from gevent import monkey; monkey.patch_all()"
@@ -116,3 +134,12 @@ def test_uvicorn_worker_leads(tmp_path: Path) -> None:
     check_leadership(
         tmp_path, example_with("def lifespan"), "uvicorn", f"--timeout-worker-healthcheck={LIMIT}"
     )
+
+
+def test_lifespan_ends_even_if_the_clean_up_of_its_work_fails(tmp_path: Path) -> None:
+    with redis_server() as store:
+        path = save(example_with("def lifespan") + FAILING_CLEAN_UP, store, tmp_path)
+
+        output = run([sys.executable, path], stderr=subprocess.STDOUT)
+
+    assert output.count("the scheduler failed") == 1

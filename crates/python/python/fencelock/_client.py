@@ -467,10 +467,10 @@ class Client(_native.Client):
         asyncio.run(main())
         ```
 
-        Each term runs as if in `async with`, so a loss cancels the work. Cancelling the call
-        cancels the work too, and the successor is elected a second later, as `Lock` describes for
-        interrupted work. Python 3.10 cannot tell the two apart, so there the process stands again
-        if it is cancelled while its work is handling a loss.
+        Each term runs in a task of its own, as if in `async with`, so a loss cancels the work.
+        Cancelling the call cancels the work too, and the successor is elected a second later, as
+        `Lock` describes for interrupted work. Python 3.10 cannot tell the two apart, so there the
+        process stands again if it is cancelled while its work is handling a loss.
         """
         candidate = _native.Candidate(self, name, _arguments.leader_options(ttl, metadata))
         return await _leader.lead_async(candidate, work)

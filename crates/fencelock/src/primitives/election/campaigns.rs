@@ -101,7 +101,7 @@ impl Campaigns {
 
             // This may be permanent, and nothing else reports it.
             if self.supervision == Supervision::Unsupervised || error.is_unrecognised_refusal() {
-                tracing::warn!(%error, "campaigning again");
+                tracing::warn!(%error, "a campaign failed, and will be retried");
             }
 
             let pause = pace.next_delay(rt::chance()).unwrap_or(LONGEST_PAUSE);
