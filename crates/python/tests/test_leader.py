@@ -449,6 +449,18 @@ def test_end_of_the_event_loop_lets_the_work_clean_up(store: testing.TestStore) 
     assert steps == ["leading", "cleaned up"]
 
 
+def test_async_work_runs_in_the_task_of_its_caller(store: testing.TestStore) -> None:
+    """In another task, anyio's shields would not keep the lock until the work's threads end."""
+
+    async def work(_held: Guard) -> object:
+        return asyncio.current_task()
+
+    async def main() -> None:
+        assert await store.client().leader_async("scheduler", work) is asyncio.current_task()
+
+    asyncio.run(main())
+
+
 def test_synchronous_work_is_refused_by_the_async_form(store: testing.TestStore) -> None:
     with pytest.raises(TypeError, match="`leader`"):
         asyncio.run(store.client().leader_async("scheduler", lambda _: None))
@@ -483,23 +495,26 @@ if sys.version_info >= (3, 11):  # Earlier versions do not count a task's cancel
 
         asyncio.run(main())
 
-    @pytest.mark.parametrize("end_term", [testing.TestStore.lose, testing.TestStore.revoke])
-    def test_stands_again_after_the_work_has_handled_a_failed_task_group(
-        store: testing.TestStore, end_term: Callable[[testing.TestStore, str], object]
-    ) -> None:
+    async def run_failing_group() -> None:
         async def fail_soon() -> None:
             await asyncio.sleep(0)
             raise RuntimeError("one job failed")
 
-        async def first_term(held: Guard) -> None:
-            with suppress(Exception):
-                async with asyncio.TaskGroup() as group:
-                    group.create_task(fail_soon())
+        with suppress(Exception):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(fail_soon())
 
-            end_term(store, "scheduler")
+    def test_failed_task_group_does_not_end_a_revoked_candidate(store: testing.TestStore) -> None:
+        async def revoked_term(held: Guard) -> None:
+            await run_failing_group()
+            store.revoke("scheduler")
             await held.wait_revoked_async()
-            await asyncio.sleep(0 if held.is_valid else LIMIT)
 
-        work = in_turn(first_term, lambda _: asyncio.sleep(0, "second term"))
+        async def lost_term(_held: Guard) -> None:
+            await asyncio.create_task(run_failing_group())
+            store.lose("scheduler")
+            await asyncio.sleep(LIMIT)
 
-        assert asyncio.run(store.client().leader_async("scheduler", work)) == "second term"
+        work = in_turn(revoked_term, lost_term, lambda _: asyncio.sleep(0, "third term"))
+
+        assert asyncio.run(store.client().leader_async("scheduler", work)) == "third term"

@@ -467,10 +467,16 @@ class Client(_native.Client):
         asyncio.run(main())
         ```
 
-        Each term runs in a task of its own, as if in `async with`, so a loss cancels the work.
+        Each term runs in the caller's task, as if in `async with`, so a loss cancels the work.
         Cancelling the call cancels the work too, and the successor is elected a second later, as
-        `Lock` describes for interrupted work. Python 3.10 cannot tell the two apart, so there the
-        process stands again if it is cancelled while its work is handling a loss.
+        `Lock` describes for interrupted work.
+
+        Older versions of Python can confuse a loss with the caller's cancellation:
+
+        - On 3.10, the process stands again if it is cancelled while its work is handling a loss.
+        - On 3.11 and 3.12, a failed `TaskGroup` leaves its task marked as cancelled, so a later
+          loss in that term ends the call with `CancelledError`. If the work outlives such failures,
+          give each group a task of its own, with `await asyncio.create_task(run_group())`.
         """
         candidate = _native.Candidate(self, name, _arguments.leader_options(ttl, metadata))
         return await _leader.lead_async(candidate, work)

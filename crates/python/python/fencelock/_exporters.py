@@ -71,9 +71,10 @@ class Exporter:
     def _add_series(self, name: str, labels: Labels) -> Record:
         try:
             record = self.open_series(self.metrics[name], dict(labels))
-        except TimeoutError:
-            raise  # This is an `OSError` too, but it comes from a signal handler.
-        except OSError:
+        except OSError as error:
+            if error.errno is None:
+                raise  # No system call has failed. A signal handler's `TimeoutError` is like this.
+
             # Multiprocess mode needs files. The caller's lock must not fail for want of them.
             logging.getLogger("fencelock").exception("cannot export %s", name)
             record = _discard

@@ -54,18 +54,18 @@ def lead(
 async def lead_async(candidate: Candidate, work: Callable[[Guard], Awaitable[T]]) -> T:
     _check_work(work)
 
-    caller = asyncio.current_task()
-    cancellations = _count_cancellations()
-
     while True:
-        # Before Python 3.13, a `TaskGroup` that fails leaves its task looking cancelled. The work
-        # must not do that to this one.
-        outcome = await asyncio.create_task(_term_async(candidate, work, caller))
+        held = await _loops.run(candidate.start_campaign(Guard, asyncio.current_task()))
+        assert held is not None, "nothing stops this candidate"
+
+        cancellations = _count_cancellations()
+        outcome = await _term_async(held, work)
         if outcome is not _Outcome.STAND_AGAIN:
             return outcome
 
-        # The work may have taken the caller's cancellation for that of its loss.
-        if _count_cancellations() > cancellations:
+        # The work may have taken the caller's cancellation for that of its loss. Other terms are
+        # not checked, because before Python 3.13 a failed `TaskGroup` raises the count too.
+        if held._was_lost and _count_cancellations() > cancellations:
             raise asyncio.CancelledError
 
 
@@ -113,13 +113,8 @@ def _term(held: Guard, work: Callable[[Guard], T], stop: threading.Event) -> T |
     return result if is_finished else _Outcome.STAND_AGAIN
 
 
-async def _term_async(
-    candidate: Candidate, work: Callable[[Guard], Awaitable[T]], caller: object
-) -> T | _Outcome:
-    """Wins a term, and then works like `_term`."""
-    held = await _loops.run(candidate.start_campaign(Guard, caller))
-    assert held is not None, "nothing stops this candidate"
-
+async def _term_async(held: Guard, work: Callable[[Guard], Awaitable[T]]) -> T | _Outcome:
+    """Works like `_term`."""
     is_finished = False
     try:
         async with held:
@@ -130,11 +125,6 @@ async def _term_async(
             result = await working
             _check_result(work, result)
             is_finished = not held._was_lost and not held.is_revoked
-    except asyncio.CancelledError:
-        # After a failed `TaskGroup`, a loss ends the block like this, and not with `Lost`.
-        if sys.version_info >= (3, 11) and held._was_lost:
-            return _Outcome.STAND_AGAIN
-        raise
     except Exception as error:
         if is_finished or not held._was_lost:
             raise
