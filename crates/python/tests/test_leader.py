@@ -518,3 +518,20 @@ if sys.version_info >= (3, 11):  # Earlier versions do not count a task's cancel
         work = in_turn(revoked_term, lost_term, lambda _: asyncio.sleep(0, "third term"))
 
         assert asyncio.run(store.client().leader_async("scheduler", work)) == "third term"
+
+
+if sys.version_info >= (3, 13):  # Earlier versions also count a failed `TaskGroup`.
+
+    def test_swallowed_cancellation_after_a_revocation_ends_the_call(
+        store: testing.TestStore,
+    ) -> None:
+        async def work(held: Guard) -> None:
+            store.revoke("scheduler")
+            await held.wait_revoked_async()
+
+            asyncio.current_task().cancel()
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(LIMIT)
+
+        with pytest.raises(asyncio.CancelledError):
+            asyncio.run(store.client().leader_async("scheduler", in_turn(work, fail)))

@@ -471,7 +471,8 @@ class Client(_native.Client):
         Cancelling the call cancels the work too, and the successor is elected a second later, as
         `Lock` describes for interrupted work.
 
-        Older versions of Python can confuse a loss with the caller's cancellation:
+        Let `CancelledError` leave the work, or a revoked leader may stand again instead of ending.
+        Older versions of Python can also confuse a loss with the caller's cancellation:
 
         - On 3.10, the process stands again if it is cancelled while its work is handling a loss.
         - On 3.11 and 3.12, a failed `TaskGroup` leaves its task marked as cancelled, so a later

@@ -63,9 +63,10 @@ async def lead_async(candidate: Candidate, work: Callable[[Guard], Awaitable[T]]
         if outcome is not _Outcome.STAND_AGAIN:
             return outcome
 
-        # The work may have taken the caller's cancellation for that of its loss. Other terms are
-        # not checked, because before Python 3.13 a failed `TaskGroup` raises the count too.
-        if held._was_lost and _count_cancellations() > cancellations:
+        # The work may have swallowed the caller's cancellation. Before Python 3.13, a failed
+        # `TaskGroup` raises the count too, so it is believed only if the work had a loss to handle.
+        is_count_trusted = sys.version_info >= (3, 13) or held._was_lost
+        if is_count_trusted and _count_cancellations() > cancellations:
             raise asyncio.CancelledError
 
 
