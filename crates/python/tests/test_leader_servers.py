@@ -32,8 +32,8 @@ def recording(campaign):
         return campaign(*args, **options, ttl=LONG_TTL)
     return record
 
-locks.leader = recording(locks.leader)
-locks.leader_async = recording(locks.leader_async)
+fencelock.Client.leader = recording(fencelock.Client.leader)
+fencelock.Client.leader_async = recording(fencelock.Client.leader_async)
 """
 
 WSGI_APP = """
@@ -55,8 +55,10 @@ async def send_reminders(held):
         raise ConnectionError("the last flush failed")
 
 async def main():
-    async with lifespan(app):
-        await is_leading.wait()
+    for _ in range(2):  # An application's own tests start it more than once.
+        async with lifespan(app):
+            await is_leading.wait()
+        is_leading.clear()
 
 asyncio.run(main())
 """
@@ -142,4 +144,4 @@ def test_lifespan_ends_even_if_the_clean_up_of_its_work_fails(tmp_path: Path) ->
 
         output = run([sys.executable, path], stderr=subprocess.STDOUT)
 
-    assert output.count("the scheduler failed") == 1
+    assert output.count("the scheduler failed") == 2
