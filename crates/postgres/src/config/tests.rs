@@ -355,6 +355,7 @@ fn complete_url_is_accepted_with_login_variables() {
         ("postgres://h/db", "5432"),
         ("postgres://h/db", ""),
         ("postgres://h:5432/db", "6432"),
+        #[cfg(unix)]
         ("postgres://?host=/run/postgresql&dbname=db&port=5432", "6432"),
         ("postgres:///db?hostaddr=192.0.2.1", "5432"),
     ] {
