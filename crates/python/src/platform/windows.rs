@@ -27,7 +27,7 @@ pub(crate) fn release_at_exit(py: Python<'_>) -> PyResult<()> {
 
     let is_registered = sys::after_finalisation(py, wait_after_finalisation);
     if !is_registered {
-        // This still covers the guards that the program itself has dropped.
+        // This still covers the releases that are under way, but not the guards that are left.
         let hook = wrap_pyfunction!(wait_before_finalisation, py)?;
         py.import("atexit")?.call_method1("register", (hook,))?;
     }

@@ -9,6 +9,7 @@ EXCLUSIONS = {
         "test_joined_urls_that_are_also_one_url_only_warn",
         "test_simultaneous_deliveries_are_stored_once",
         "test_file_that_is_not_a_database",
+        "test_whole_orm_program_commits_its_change_and_fencing_token",
         r"\[sqlite:",
     ],
     "Unix sockets are not ported": [

@@ -110,7 +110,12 @@ def exit_without_room_for_a_hook(url: str, name: str) -> None:
     while ctypes.pythonapi.Py_AtExit(harmless) == 0:
         pass
 
-    exit_holding(url, name, "program", "return")
+    hold(connect(url), url, name)
+    pause, held = kept.pop(), kept.pop()
+    del pause
+
+    # Without a wait for its result, as after Ctrl-C, the release continues in the background.
+    held._start_release(False)
 
 
 def exit_holding_in_worker(url: str, name: str) -> None:

@@ -42,7 +42,7 @@ def test_cancelled_task_finishes_its_release_while_the_loop_shuts_down(
 
     async def hold(inside: asyncio.Event) -> None:
         try:
-            async with locks.lock(name, ttl=LONG_TTL):
+            async with locks.lock(name, ttl=LONG_TTL, hold_after_cancel=0):
                 inside.set()
                 await asyncio.Future()
         finally:
