@@ -6,7 +6,7 @@ import time
 import pytest
 
 from fencelock import Client
-from support import LIMIT, eventually, run, started
+from support import LIMIT, run, started
 
 from .programs import LOOPS, command
 
@@ -33,8 +33,12 @@ def test_exit_by_an_exception_waits_for_releases(
 
     assert output == "held\n"
     assert process.returncode == EXIT_CODES[ending]
-    # Interrupted work keeps its lock for a second.
-    eventually(lambda: locks.inspect(name) is None)
+
+    left = locks.inspect(name)
+    if ending == "interrupt":
+        assert left is None or left.remaining <= 1, "interrupted work keeps its lock for a second"
+    else:
+        assert left is None
 
 
 def test_worker_waits_for_the_releases_of_a_client_that_it_was_passed(
