@@ -29,7 +29,7 @@ pub(super) fn unstable_paths(settings: &Settings) -> Vec<String> {
 }
 
 fn unexpanded_variable(path: &str, origin: &Origin) -> Option<String> {
-    let is_inherited = matches!(origin, Origin::Parent(_) | Origin::ParentDefault);
+    let is_inherited = matches!(origin, Origin::Parent(_));
     if !path.contains('$') || is_inherited {
         return None;
     }
