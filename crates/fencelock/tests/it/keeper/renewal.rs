@@ -170,7 +170,8 @@ async fn lease_survives_one_failed_renewal() {
         sim.clock.advance(millis(95));
         until("the second renewal succeeds", || guard.deadline() > first).await;
         // The keeper publishes the state just after the deadline.
-        until("the lease is no longer suspect", || guard.state() == LeaseState::Held).await;
+        let recovered = format!("the lease is no longer suspect after {fault:?}");
+        until(&recovered, || guard.state() == LeaseState::Held).await;
 
         assert_eq!(guard.release().await, Released::Held, "{fault:?}");
         assert_eq!(held_and_lease_count(&sim), (false, 0));
