@@ -82,11 +82,17 @@ pub struct ClientBuilder {
 ///
 /// The duration is the maximum TTL and must be the same for all clients of the server. To use a new
 /// server without the delay, run `fencelock init` or call [`ClientBuilder::initialise`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+///
+/// There is no default value, because each variant replaces the protection that a builder has by
+/// default. To keep that protection, do not call `restart_guard`.
+///
+/// ```compile_fail,E0599
+/// let guard = fencelock::config::RestartGuard::default();
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RestartGuard {
     /// No protection, not even the quarantine that a client has by default.
-    #[default]
     Off,
     /// The client accepts no new grant until the server's uptime reaches this duration plus one
     /// second.
