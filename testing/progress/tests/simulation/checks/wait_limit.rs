@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{Judge, rules::TICKS};
 use crate::{
-    history::Call,
+    history::{Call, Outcome},
     scenario::{Disturbance, Lock, StoreKind, ms},
 };
 
@@ -116,9 +116,21 @@ impl Judge<'_> {
 
         // Several lost replies in a row look like slow grants, which double the overrun.
         match self.disturbance_of(call) {
-            Disturbance::LostReplies => overrun * 2,
+            Disturbance::LostReplies if self.follows_failures(call) => overrun * 2,
             _ => overrun,
         }
+    }
+
+    /// Returns `true` if two of the client's calls had failed when this one returned. It takes at
+    /// least that many to raise the overrun.
+    fn follows_failures(&self, call: &Call) -> bool {
+        let returned = self.wait_of(call).end;
+        let mut failures = self.calls.iter().filter(|other| {
+            other.request.client == call.request.client
+                && matches!(other.result, Some((at, Outcome::Failed(_))) if at < returned)
+        });
+
+        failures.nth(1).is_some()
     }
 
     /// Returns the longest round trip that the call's client can have measured.
