@@ -54,6 +54,8 @@ def test_workers_together_start_ten_jobs_a_second(url: str, name: str) -> None:
     assert len(starts) == 3 * PERMITS
     assert starts[PERMITS] - began >= SECOND
     assert starts[2 * PERMITS] - began >= 2 * SECOND
+    # This leaves time for a busy machine. One job a second would take 29 s.
+    assert starts[-1] - began < 15
 
 
 def test_ten_slow_jobs_run_at_once_and_keep_their_permits(
@@ -88,5 +90,6 @@ def test_permit_of_a_crashed_worker_returns_with_its_ttl(
         assert crashing.stdout.readline() == "sending to a\n"
         crashing.kill()
 
-    with other.semaphore(name, PERMITS, permits=PERMITS, wait=LIMIT):
+    # The wait is shorter than the default TTL, so only the recipe's own can free the permit.
+    with other.semaphore(name, PERMITS, permits=PERMITS, wait=15):
         assert time.monotonic() - began >= 3 * SECOND
