@@ -1,10 +1,15 @@
 //! Configures a lock registry from a Spring Boot `application.yml`.
 //!
-//! `cargo run --example registry [STORE]`
+//! `cargo run --example registry [REDIS_URL]`. With a URL, the lock is shared with JVM clients.
+//!
+//! A copy needs the feature `serde`, and the crates `serde`, `serde_norway` and `futures-util`.
 
 use std::{error::Error, time::Duration};
 
-use fencelock::registry::{Registry, RegistryProperties};
+use fencelock::{
+    Client,
+    registry::{Registry, RegistryProperties},
+};
 use futures_util::{TryStreamExt as _, stream};
 use serde::Deserialize as _;
 
@@ -20,17 +25,18 @@ lock:
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let store = std::env::args().nth(1).unwrap_or_else(|| "memory:".to_owned());
-    example(&store).await
+    example(std::env::args().nth(1)).await
 }
 
-pub(crate) async fn example(store: &str) -> Result<(), Box<dyn Error>> {
+pub(crate) async fn example(url: Option<String>) -> Result<(), Box<dyn Error>> {
     let file: serde_norway::Value = serde_norway::from_str(APPLICATION_YML)?;
     let properties = RegistryProperties::deserialize(&file["lock"]["redis"]["reactive"])?;
     assert_eq!(properties.settings.expire_after, Duration::from_secs(10));
 
-    // To share keys with the JVM registry, build the client with the `plain` dialect.
-    let client = fencelock::connect(store).await?;
+    let client = match url {
+        Some(url) => Client::builder(url).dialect("plain").build()?,
+        None => fencelock::connect("memory:").await?,
+    };
     let orders = Registry::new(client.clone(), properties.registry_key_prefix, properties.settings);
     let order = orders.obtain("42");
 

@@ -370,5 +370,19 @@ mod example;
 
 #[tokio::test]
 async fn example_loads_application_yml() {
-    example::example(&RedisServer::start().url()).await.unwrap();
+    let server = RedisServer::start();
+
+    example::example(None).await.unwrap();
+    example::example(Some(server.url())).await.unwrap();
+}
+
+#[tokio::test]
+async fn example_is_excluded_by_a_jvm_holder() {
+    let server = RedisServer::start();
+    server.cli(&["SET", "orders:42", "jvm-holder", "PX", "600000"]);
+
+    let error = example::example(Some(server.url())).await.unwrap_err();
+
+    let error = error.downcast_ref::<Error>().unwrap();
+    assert!(error.is_busy(), "{error}");
 }
