@@ -134,3 +134,25 @@ async fn readers_release_notifies_waiters_only_if_the_lock_ends_much_sooner() {
         assert_eq!(count_notifications(&monitor), notifications, "shortened: {is_shortened}");
     }
 }
+
+#[tokio::test]
+async fn shortening_a_reader_removes_only_our_expired_readers() {
+    let server = RedisServer::builder().clock().start();
+    let store = rw(&server);
+    let (expired, staying, leaving) = (token(), token(), token());
+    for reader in [expired, staying, leaving] {
+        assert!(is_granted(&acquire_shared(&store, "n", reader).await, Novelty::Fresh));
+    }
+    shorten_to(&store, expired, 1_000).await;
+    // An old version of Redisson has no key for its reader's lease.
+    server.cli(&["HSET", "n", THREAD, "1"]);
+    server.clock().advance(Duration::from_secs(2));
+
+    shorten_to(&store, leaving, 10_000).await;
+
+    // These are the mode, the Java reader and our two live ones.
+    assert_eq!(query::<i64>(&server, &["HLEN", "n"]), 4);
+    assert_eq!(query::<i64>(&server, &["HEXISTS", "n", THREAD]), 1);
+    assert_eq!(release(&store, "n", staying).await.expect("a reply"), Released::Held);
+    assert_eq!(release(&store, "n", leaving).await.expect("a reply"), Released::Held);
+}

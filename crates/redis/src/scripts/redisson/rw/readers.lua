@@ -6,13 +6,22 @@
 --   before 3.5.5  the keys have no braces around the lock's name
 --   before 3.3.2  the keys have other names, or do not exist
 
--- luacheck: read globals redis, ignore 211/may_join 211/longest_lease
+-- luacheck: read globals redis, ignore 211/may_join 211/longest_lease 211/remove_expired_readers
 
 -- Covers the time that passes inside a script, in ms.
 local TTL_TOLERANCE = 1000
 
 local function is_ours(field)
   return string.sub(field, -2) == ':0'
+end
+
+-- Removes the fields of our readers whose leases have ended. Each of ours has a single hold.
+local function remove_expired_readers(key, before)
+  for _, field in ipairs(redis.call('HKEYS', key)) do
+    if is_ours(field) and redis.call('EXISTS', before .. field .. ':rwlock_timeout:1') == 0 then
+      redis.call('HDEL', key, field)
+    end
+  end
 end
 
 -- Returns the longest time that a reader has left, in ms, and the names without braces of the

@@ -15,7 +15,7 @@ local how = how_held(1, count, own)
 if how ~= 'w' and how ~= 'r' then
   return how
 end
-need(KEYS[1], 'HGET', 'HKEYS')
+need(KEYS[1], 'HDEL', 'HGET', 'HKEYS')
 local most = 0
 for i = 1, count do
   local channel, before = ARGV[3 + 2 * i], ARGV[4 + 2 * i]
@@ -23,6 +23,10 @@ for i = 1, count do
   -- Looked at before it is moved: whoever may not look has changed nothing.
   local left = redis.call('PTTL', at)
   redis.call('PEXPIRE', at, ttl, 'LT')
+  -- A shortened reader may never be released, so the hash would grow for as long as readers overlap.
+  if how == 'r' then
+    remove_expired_readers(KEYS[i], before)
+  end
   -- An old version of Redisson renews only the hash, so its reader's key may understate the lease.
   if how == 'r' and not has_foreign_reader(KEYS[i]) then
     local longest = reader_leases(KEYS[i], before)
