@@ -226,6 +226,31 @@ async fn inner_release_notifies_nobody() {
 }
 
 #[tokio::test]
+async fn inner_release_sends_no_more_commands_beside_many_renewed_holds() {
+    let beside_one = commands_of_an_inner_release(1).await;
+    let beside_many = commands_of_an_inner_release(20).await;
+
+    assert_eq!(beside_many, beside_one);
+}
+
+async fn commands_of_an_inner_release(other_holds: usize) -> usize {
+    let (server, store) = start();
+    let inner = hold(&store).await;
+
+    // One batch gives these holds the same expiry as the lock, however slow the machine is.
+    let mut batch = Vec::new();
+    for _ in 0..other_holds {
+        batch.push(RenewRequest::new(name("n"), hold(&store).await, ttl(HOUR_MS)));
+    }
+    let _ = store.renew(&batch, soon(&store)).await.expect("a reply");
+
+    let monitor = server.monitor();
+    assert_eq!(released(&store, inner).await, Released::Held);
+
+    monitor.take().iter().filter(|seen| seen.is_from_script()).count()
+}
+
+#[tokio::test]
 async fn waiters_are_notified_when_only_shortened_holds_remain() {
     for is_released in [false, true] {
         let (server, store) = start();

@@ -153,16 +153,14 @@ end
 -- Makes the lock expire with the longest of its holds, if it would outlast them all and no other
 -- client can have one. Returns whether it did.
 local function expire_with_holds(key, index, owner)
-  local holds = counted_holds(index)
-  if not are_all_holds(key, index, owner, holds) then
-    return false
-  end
-
-  local longest = 1
+  local holds, left, longest = counted_holds(index), redis.call('PTTL', key), 1
   for _, hold in ipairs(holds) do
     longest = math.max(longest, redis.call('PTTL', hold))
+    if left <= longest + GAP_TOLERANCE then
+      return false
+    end
   end
-  if redis.call('PTTL', key) <= longest + GAP_TOLERANCE then
+  if not are_all_holds(key, index, owner, holds) then
     return false
   end
 

@@ -52,9 +52,8 @@ for i = 1, count do
   end
   if owner and has_other_holds then
     local left = redis.call('PTTL', KEYS[i])
-    expire_with_holds(KEYS[i], index, owner)
     -- A renewed hold keeps over half of the time, so an ordinary inner release wakes nobody.
-    if left > 0 and redis.call('PTTL', KEYS[i]) < left / 2 then
+    if expire_with_holds(KEYS[i], index, owner) and redis.call('PTTL', KEYS[i]) < left / 2 then
       wake(ARGV[3], ARGV[3 + i])
     end
   end
