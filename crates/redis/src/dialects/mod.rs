@@ -190,7 +190,7 @@ pub enum Dialect {
     /// shorter lease can expire the lock. Before 3.5.5, its release can also delete a Fencelock
     /// reader's hold. A writer can then overlap that reader until its next renewal. Before 3.8.1, a
     /// Java reader that has outlived its first lease can look expired, so a Fencelock reader's
-    /// release can remove its hold.
+    /// release can remove its hold. So can a `min_hold`, if Java passes 0 as the thread's ID.
     ///
     /// To find old readers, a release reads `NAME:UUID:THREAD:rwlock_timeout:N`. If an ACL denies
     /// that, a lock with an expired Java reader lasts until its TTL ends.

@@ -156,3 +156,22 @@ async fn shortening_a_reader_removes_only_our_expired_readers() {
     assert_eq!(release(&store, "n", staying).await.expect("a reply"), Released::Held);
     assert_eq!(release(&store, "n", leaving).await.expect("a reply"), Released::Held);
 }
+
+/// Java's asynchronous API takes any number as the thread's ID.
+#[tokio::test]
+async fn shortening_a_reader_keeps_a_java_reader_with_thread_zero_whose_first_hold_expired() {
+    let server = RedisServer::builder().clock().start();
+    let store = rw(&server);
+    let ours = token();
+    assert!(is_granted(&acquire_shared(&store, "n", ours).await, Novelty::Fresh));
+
+    let java = "852f3e2f-104b-4219-9d90-e04a2b71bdeb:0";
+    server.cli(&["HSET", "n", java, "2"]);
+    server.cli(&["SET", &format!("{{n}}:{java}:rwlock_timeout:2"), "1", "PX", "20000"]);
+
+    shorten_to(&store, ours, 1_000).await;
+    server.clock().advance(Duration::from_secs(2));
+
+    let writer = acquire(&store, "n", token()).await.expect("a reply").answer;
+    assert!(matches!(writer, Acquired::Busy(_)), "{writer:?}");
+}

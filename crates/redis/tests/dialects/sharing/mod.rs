@@ -2,6 +2,7 @@
 //!
 //! `differential` and the conformance suite check their ordinary replies.
 
+mod expired_readers;
 mod many_holders;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

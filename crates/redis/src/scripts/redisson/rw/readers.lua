@@ -6,7 +6,7 @@
 --   before 3.5.5  the keys have no braces around the lock's name
 --   before 3.3.2  the keys have other names, or do not exist
 
--- luacheck: read globals redis, ignore 211/may_join 211/longest_lease 211/remove_expired_readers
+-- luacheck: read globals redis, ignore 211/may_join 211/longest_lease 211/expire_with_readers
 
 -- Covers the time that passes inside a script, in ms.
 local TTL_TOLERANCE = 1000
@@ -15,12 +15,26 @@ local function is_ours(field)
   return string.sub(field, -2) == ':0'
 end
 
--- Removes the fields of our readers whose leases have ended. Each of ours has a single hold.
-local function remove_expired_readers(key, before)
+-- Removes the fields of our readers whose leases have ended, and makes the lock expire with the last
+-- of the others. A shortened reader may never be released, so the hash would otherwise grow.
+local function expire_with_readers(key, before)
+  local longest, has_java_reader = 1, false
   for _, field in ipairs(redis.call('HKEYS', key)) do
-    if is_ours(field) and redis.call('EXISTS', before .. field .. ':rwlock_timeout:1') == 0 then
-      redis.call('HDEL', key, field)
+    -- Each of ours has a single hold. Java can pass thread ID 0 too, and have several.
+    if is_ours(field) and redis.call('HGET', key, field) == '1' then
+      local left = redis.call('PTTL', before .. field .. ':rwlock_timeout:1')
+      longest = math.max(longest, left)
+      if left == -2 then
+        redis.call('HDEL', key, field)
+      end
+    elseif field ~= 'mode' then
+      has_java_reader = true
     end
+  end
+
+  -- An old version of Redisson renews only the hash, so its reader's key may understate the lease.
+  if not has_java_reader then
+    redis.call('PEXPIRE', key, longest, 'LT')
   end
 end
 
@@ -48,22 +62,14 @@ local function has_hidden_reader(key, most, missing)
   return #missing > 0 and redis.call('PTTL', key) > most + TTL_TOLERANCE
 end
 
--- Returns whether the hash has a field of another library.
-local function has_foreign_reader(key)
-  for _, field in ipairs(redis.call('HKEYS', key)) do
-    if field ~= 'mode' and not is_ours(field) then
-      return true
-    end
-  end
-  return false
-end
-
 -- Returns whether a reader can join. An old reader's release would delete the hash under it.
 local function may_join(key, before)
-  if not has_foreign_reader(key) then
-    return true
+  for _, field in ipairs(redis.call('HKEYS', key)) do
+    if field ~= 'mode' and not is_ours(field) then
+      return not has_hidden_reader(key, reader_leases(key, before))
+    end
   end
-  return not has_hidden_reader(key, reader_leases(key, before))
+  return true
 end
 
 -- Returns the longest time that a reader of any version has left, in ms, and whether some reader may

@@ -11,7 +11,7 @@
 -- hash lasts as long as they do.
 
 local count, own, ttl = tonumber(ARGV[1]), ARGV[2], tonumber(ARGV[3])
-local how = how_held(1, count, own)
+local how = how_held(1, count, own, true)
 if how ~= 'w' and how ~= 'r' then
   return how
 end
@@ -23,14 +23,8 @@ for i = 1, count do
   -- Looked at before it is moved: whoever may not look has changed nothing.
   local left = redis.call('PTTL', at)
   redis.call('PEXPIRE', at, ttl, 'LT')
-  -- A shortened reader may never be released, so the hash would grow for as long as readers overlap.
   if how == 'r' then
-    remove_expired_readers(KEYS[i], before)
-  end
-  -- An old version of Redisson renews only the hash, so its reader's key may understate the lease.
-  if how == 'r' and not has_foreign_reader(KEYS[i]) then
-    local longest = reader_leases(KEYS[i], before)
-    redis.call('PEXPIRE', KEYS[i], math.max(longest, 1), 'LT')
+    expire_with_readers(KEYS[i], before)
   end
   -- The waiters' timers are still set to the old expiry.
   say(ARGV[4], channel, '1')
