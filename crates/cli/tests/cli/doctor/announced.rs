@@ -1,32 +1,19 @@
 //! Checks the addresses that a Sentinel or a Cluster announces.
 
-use fencelock_testkit::{
-    Process, Proxy, RedisCluster, RedisServer, Replicated, ServerClock, eventually,
-    port::ReservedPort, preload,
-};
+mod preloaded;
+
+use fencelock_testkit::{RedisCluster, RedisServer, Replicated, eventually, port::ReservedPort};
 use serde_json::Value;
 
 use super::{assert_finds, at};
 use crate::support::faults::redis;
-use crate::support::{Finished, LIMIT, finish};
+use crate::support::{Finished, LIMIT};
 
 /// An uptime in seconds after which a server no longer counts as just restarted.
 const SETTLED: u64 = 5;
 
 fn doctor(url: &str) -> Finished {
     at(url).run(["doctor", "--json"])
-}
-
-/// Runs `doctor` as on a host where the port of `primary` belongs to the server `own`.
-fn doctor_beside(own: &RedisServer, primary: &RedisServer, url: &str) -> Finished {
-    let fixture = at(url);
-    let proxy = Proxy::start(own);
-    let clock = ServerClock::new(&fixture.state());
-
-    let mut command = fixture.command(["doctor", "--json"]);
-    clock.apply_to(&mut command);
-    preload::redirect(&mut command, primary.port(), &proxy);
-    finish(&mut Process::spawn(command))
 }
 
 /// Returns the checks whose detail contains `words`.
@@ -67,25 +54,6 @@ fn service(replicas: usize) -> Replicated {
 
     eventually(LIMIT, "Sentinel knows the run ID", || !monitored(sentinel, "runid").is_empty());
     service
-}
-
-#[test]
-fn other_server_at_the_address_of_the_primary_is_found() {
-    let own = RedisServer::start();
-    let service = service(0);
-    wait_until_settled(service.primary());
-
-    let misled = doctor_beside(&own, service.primary(), &service.url());
-    let sound = doctor(&service.url());
-
-    let [check] = &checks_with(&misled, "run ID")[..] else {
-        panic!("not one finding: {misled:?}")
-    };
-    assert_eq!(check["check"], "sentinel");
-    assert_eq!(check["status"], "warn");
-    assert!(check["fix"].as_str().unwrap().contains("sentinel monitor"), "{check}");
-    assert_eq!(misled.code, 0, "{misled:?}");
-    assert_same_server(&sound);
 }
 
 #[test]
@@ -144,40 +112,6 @@ fn user_who_may_not_read_a_run_id_gets_no_finding_about_it() {
 
     assert_same_server(&without_info);
     assert_same_server(&without_master);
-}
-
-#[test]
-fn unreachable_servers_that_sentinel_names_are_not_blamed_on_the_url() {
-    let service = Replicated::start_with(1, 2, true, |server| server);
-    let [asked, peer] = service.sentinels() else { panic!("two Sentinels") };
-    let fixture = at(&format!("redis+sentinel://{}/fencelock", asked.addr()));
-    let clock = ServerClock::new(&fixture.state());
-    let mut command = fixture.command(["doctor", "--json"]);
-    clock.apply_to(&mut command);
-
-    // Only this client is refused, as behind a port mapping.
-    let refusing = Proxy::start(peer);
-    refusing.refuse();
-    for server in service.servers().iter().chain([peer]) {
-        preload::redirect(&mut command, server.port(), &refusing);
-    }
-
-    let ended = finish(&mut Process::spawn(command));
-
-    assert_eq!(ended.code, 1, "{ended:?}");
-    for (status, source, setting) in [
-        ("fail", "the Sentinels name this address as the primary", "sentinel monitor"),
-        ("warn", "the Sentinels name this address as a replica", "replica-announce-ip"),
-        ("warn", "a Sentinel announced this address", "sentinel announce-ip"),
-    ] {
-        let [check] = &checks_with(&ended, source)[..] else { panic!("no {source:?}: {ended:?}") };
-        let fix = check["fix"].as_str().unwrap();
-
-        assert_eq!(check["check"], "connection");
-        assert_eq!(check["status"], status);
-        assert!(fix.contains(setting), "{fix}");
-        assert!(!fix.contains("URL"), "{fix}");
-    }
 }
 
 #[test]
