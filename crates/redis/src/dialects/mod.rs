@@ -190,7 +190,10 @@ pub enum Dialect {
     /// shorter lease can expire the lock. Before 3.5.5, its release can also delete a Fencelock
     /// reader's hold. A writer can then overlap that reader until its next renewal. Before 3.8.1, a
     /// Java reader that has outlived its first lease can look expired, so a Fencelock reader's
-    /// release can remove its hold. So can a `min_hold`, if Java passes 0 as the thread's ID.
+    /// release can remove its hold.
+    ///
+    /// Do not pass 0 as a thread's ID in Java, because Fencelock marks its own readers that way.
+    /// Before 3.8.1, releasing or shortening a Fencelock reader can remove such a hold at any time.
     ///
     /// To find old readers, a release reads `NAME:UUID:THREAD:rwlock_timeout:N`. If an ACL denies
     /// that, a lock with an expired Java reader lasts until its TTL ends.

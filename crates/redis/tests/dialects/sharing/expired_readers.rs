@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use fencelock_core::{ExchangeRequest, Exchanged, NotHeld, ShortenRequest, Shortened, Token};
+use fencelock_core::{
+    Acquired, ExchangeRequest, Exchanged, NotHeld, ShortenRequest, Shortened, Token,
+};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::Store as _;
 use fencelock_testkit::RedisServer;
@@ -35,6 +37,27 @@ async fn other_readers_have_not_taken_an_expired_readers_lock() {
         server.clock().advance(Duration::from_secs(2));
         // This removes what is left of the expired reader.
         let _ = shorten(&store, staying, 20_000).await;
+
+        let shortened = shorten(&store, expired, 1_000).await;
+        let adopted = adopt(&store, expired).await;
+
+        assert_eq!(shortened, Shortened::NotHeld(NotHeld::Absent), "{dialect:?}");
+        assert_eq!(adopted, Exchanged::NotHeld(NotHeld::Absent), "{dialect:?}");
+    }
+}
+
+/// These requests do not say how the token held the lock, so it may have been a reader.
+#[tokio::test]
+async fn expired_writer_gets_the_same_replies_as_a_reader() {
+    for dialect in DIALECTS {
+        let server = RedisServer::builder().clock().start();
+        let store = store_at(&server.url(), dialect);
+        let expired = token();
+        let _ = take(&store, "n", expired).await;
+
+        server.clock().advance(Duration::from_secs(3_600));
+        let reader = acquire_shared(&store, "n", token()).await;
+        assert!(matches!(reader, Acquired::Granted(_)), "{reader:?}");
 
         let shortened = shorten(&store, expired, 1_000).await;
         let adopted = adopt(&store, expired).await;

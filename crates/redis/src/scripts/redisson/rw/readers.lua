@@ -20,7 +20,7 @@ end
 local function expire_with_readers(key, before)
   local longest, has_java_reader = 1, false
   for _, field in ipairs(redis.call('HKEYS', key)) do
-    -- Each of ours has a single hold. Java can pass thread ID 0 too, and have several.
+    -- Java can pass thread ID 0 too. Its first lease key tells nothing about its further holds.
     if is_ours(field) and redis.call('HGET', key, field) == '1' then
       local left = redis.call('PTTL', before .. field .. ':rwlock_timeout:1')
       longest = math.max(longest, left)
