@@ -186,10 +186,10 @@ async fn short_wait_allows_for_the_configured_acknowledgement() {
 }
 
 /// The client's request timeout is so long that a busy machine cannot be mistaken for it.
-async fn gives_up(client: &Client) {
+async fn gives_up(client: &Client, limit: Duration) {
     // With one key, the second caller would spend its wait behind the first. A stall of this
     // machine would then give it a whole request timeout, so the tests above pause time for that case.
-    let overrun = longest_overrun(client, millis(20), ["first", "second"]).await;
+    let overrun = longest_overrun(client, limit, ["first", "second"]).await;
 
     assert!(overrun < LONG_TIMEOUT / 4, "{overrun:?} on {client:?}");
 }
@@ -197,7 +197,7 @@ async fn gives_up(client: &Client) {
 async fn gives_up_once_frozen(client: Client, freeze: impl FnOnce()) {
     measure(&client).await;
     freeze();
-    gives_up(&client).await;
+    gives_up(&client, millis(20)).await;
 }
 
 /// A busy machine has the same effect on the tests below.
@@ -208,9 +208,11 @@ async fn blocked_caller_does_not_wait_for_a_long_request_timeout() {
         measure(&client).await;
         store.redis_servers().iter().for_each(RedisServer::freeze);
 
+        // A stall must not spend a wait before its first attempt, which would make that call a try.
+        let limit = secs(1);
         // This blocks as soon as every call has begun.
-        let block = async { std::thread::sleep(millis(500)) };
-        tokio::join!(biased; gives_up(&client), block);
+        let block = async { std::thread::sleep(limit * 2) };
+        tokio::join!(biased; gives_up(&client, limit), block);
     }
 }
 
