@@ -196,7 +196,9 @@ async fn every_dialect_waits_for_the_replica() {
         } else if modes.permits {
             failure_of(client.semaphore("job", 2).try_acquire().await)
         } else {
-            client.latch("job", 2).wait_limit(secs(1)).count_down().await.unwrap_err()
+            // Unlike a try, this call would have only the short connect timeout for its first reply.
+            until_connected(&client).await;
+            client.latch("job", 2).wait_limit(secs(2)).count_down().await.unwrap_err()
         };
 
         assert_unconfirmed(&error);
@@ -320,6 +322,7 @@ async fn sleeping_waiter_notices_a_new_replica() {
 async fn first_grant_of_an_idle_client_waits_for_a_new_replica() {
     let primary = primary_builder().start();
     let client = impatient(primary.url()).build().unwrap();
+    until_connected(&client).await;
     take(job(&client)).await.release().await;
 
     let replica = Replica::join(&primary, 1);
