@@ -322,7 +322,6 @@ async fn sleeping_waiter_notices_a_new_replica() {
 async fn first_grant_of_an_idle_client_waits_for_a_new_replica() {
     let primary = primary_builder().start();
     let client = impatient(primary.url()).build().unwrap();
-    until_connected(&client).await;
     take(job(&client)).await.release().await;
 
     let replica = Replica::join(&primary, 1);

@@ -208,11 +208,18 @@ async fn blocked_caller_does_not_wait_for_a_long_request_timeout() {
         measure(&client).await;
         store.redis_servers().iter().for_each(RedisServer::freeze);
 
-        // A stall must not spend a wait before its first attempt, which would make that call a try.
-        let limit = secs(1);
+        // If a stall spent the wait of a registry's lock or a composite before its first attempt,
+        // that call would be bounded like a try. A mutex is not, so it can have a short wait.
+        let (limit, short_limit) = (secs(1), millis(20));
+        let mutex = client.mutex("short").wait(short_limit);
+        let short_wait = overrun(short_limit, mutex.lock());
+
         // This blocks as soon as every call has begun.
         let block = async { std::thread::sleep(limit * 2) };
-        tokio::join!(biased; gives_up(&client, limit), block);
+        let ((), short_overrun, ()) =
+            tokio::join!(biased; gives_up(&client, limit), short_wait, block);
+
+        assert!(short_overrun < LONG_TIMEOUT / 4, "{short_overrun:?} on {client:?}");
     }
 }
 
