@@ -40,7 +40,7 @@ class Lost(Error):
     """The cause of the loss. Later versions may add others to this list.
 
     - `expired`: No renewal succeeded in time, as during an outage or a pause of the process.
-    - `disappeared`: The store has no record of the lock, as after an expiry or a restart.
+    - `disappeared`: The store has no record of the lock. It was deleted or lost, or it expired.
     - `expired_at_store`: The store reports that the lock expired or was released by force.
     - `taken`: Another holder acquired the lock.
     - `released`: The lock has been released, by this guard or with its lease token.

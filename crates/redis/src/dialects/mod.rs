@@ -193,7 +193,7 @@ pub enum Dialect {
     /// release can remove its hold.
     ///
     /// Do not pass 0 as a thread's ID in Java, because Fencelock marks its own readers that way.
-    /// Before 3.8.1, releasing or shortening a Fencelock reader can remove such a hold at any time.
+    /// Before 3.8.1, releasing or shortening a Fencelock reader can remove that Java reader's hold.
     ///
     /// To find old readers, a release reads `NAME:UUID:THREAD:rwlock_timeout:N`. If an ACL denies
     /// that, a lock with an expired Java reader lasts until its TTL ends.
@@ -217,7 +217,7 @@ pub enum Dialect {
     /// It has no TTL, so clear an abandoned one with a forced release. Give each use a new name.
     RedissonLatch,
     /// Symfony Lock 5.2 and later (PHP), stored as a sorted set at the lock name. Supports shared
-    /// locks.
+    /// locks. It has no queue, so readers can starve writers.
     ///
     /// The members are base64 tokens, plus `__write__` for a writer.
     Symfony,

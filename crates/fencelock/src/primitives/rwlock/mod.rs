@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Waiters are served in arrival order, so neither side starves. A new reader queues behind a
-//! waiting writer, and consecutive readers are admitted together.
+//! waiting writer, and consecutive readers are admitted together. The dialects `redisson-rw` and
+//! `symfony` have no queue, so their readers can starve a writer.
 
 mod guards;
 
