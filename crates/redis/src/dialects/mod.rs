@@ -192,9 +192,6 @@ pub enum Dialect {
     /// Java reader that has outlived its first lease can look expired, so a Fencelock reader's
     /// release can remove its hold.
     ///
-    /// Do not pass 0 as a thread's ID in Java, because Fencelock marks its own readers that way.
-    /// Before 3.8.1, releasing or shortening a Fencelock reader can remove that Java reader's hold.
-    ///
     /// To find old readers, a release reads `NAME:UUID:THREAD:rwlock_timeout:N`. If an ACL denies
     /// that, a lock with an expired Java reader lasts until its TTL ends.
     RedissonRw,

@@ -12,6 +12,8 @@ use super::shorten_to;
 use crate::support::{acquire, name, release, soon, store_at, token, ttl};
 
 const THREAD: &str = "5121d274-6e5f-470e-89be-d2164d76cdd2:1";
+/// Java's asynchronous API takes any number as the thread's ID, including the one in our own fields.
+const THREAD_ZERO: &str = "5121d274-6e5f-470e-89be-d2164d76cdd2:0";
 const HOUR_MS: u64 = 3_600_000;
 
 /// Where a Java reader keeps its lease.
@@ -24,16 +26,16 @@ enum Lease {
     HashOnly,
 }
 
-fn java_reads(server: &RedisServer, lease: Lease, ms: u64) {
+fn java_reads(server: &RedisServer, thread: &str, lease: Lease, ms: u64) {
     let ms = ms.to_string();
-    server.cli(&["HSET", "n", "mode", "read", THREAD, "1"]);
+    server.cli(&["HSET", "n", "mode", "read", thread, "1"]);
     server.cli(&["PEXPIRE", "n", &ms]);
     let start = match lease {
         Lease::Current => "{n}",
         Lease::WithoutBraces => "n",
         Lease::HashOnly => return,
     };
-    server.cli(&["SET", &format!("{start}:{THREAD}:rwlock_timeout:1"), "1", "PX", &ms]);
+    server.cli(&["SET", &format!("{start}:{thread}:rwlock_timeout:1"), "1", "PX", &ms]);
 }
 
 async fn read(store: &RedisStore) -> Option<Token> {
@@ -55,13 +57,22 @@ async fn reader_waits_for_an_old_reader_whose_release_would_remove_it() {
         [(Lease::Current, true), (Lease::WithoutBraces, false), (Lease::HashOnly, false)]
     {
         server.cli(&["FLUSHALL"]);
-        java_reads(&server, lease, HOUR_MS);
+        java_reads(&server, THREAD, lease, HOUR_MS);
         assert_eq!(read(&store).await.is_some(), joins, "{lease:?}");
     }
 }
 
 #[tokio::test]
 async fn release_keeps_an_old_reader_until_its_lease_ends() {
+    check_release_beside_an_old_reader(THREAD).await;
+}
+
+#[tokio::test]
+async fn release_keeps_an_old_reader_with_thread_zero_until_its_lease_ends() {
+    check_release_beside_an_old_reader(THREAD_ZERO).await;
+}
+
+async fn check_release_beside_an_old_reader(thread: &str) {
     let server = RedisServer::builder().clock();
     let server = server.acl_user("exact", "on >p ~n ~{n}:* &* +@all").start();
     for (url, lease, ms) in [
@@ -73,7 +84,7 @@ async fn release_keeps_an_old_reader_until_its_lease_ends() {
         server.cli(&["FLUSHALL"]);
         let store = store_at(&url, Dialect::RedissonRw);
         let ours = read(&store).await.expect("a free lock");
-        java_reads(&server, lease, ms);
+        java_reads(&server, thread, lease, ms);
         assert_eq!(release(&store, "n", ours).await.expect("a reply"), Released::Held);
         server.clock().advance(Duration::from_millis(ms * 3 / 4));
         assert!(!admits_a_writer(&store).await, "{url} {lease:?} {ms}");
@@ -87,15 +98,17 @@ async fn shortening_our_reader_keeps_a_java_reader_of_any_version() {
     let server = RedisServer::builder().clock().start();
     let store = store_at(&server.url(), Dialect::RedissonRw);
 
-    for lease in [Lease::Current, Lease::WithoutBraces, Lease::HashOnly] {
-        server.cli(&["FLUSHALL"]);
-        let ours = read(&store).await.expect("a free lock");
-        java_reads(&server, lease, HOUR_MS / 2);
+    for thread in [THREAD, THREAD_ZERO] {
+        for lease in [Lease::Current, Lease::WithoutBraces, Lease::HashOnly] {
+            server.cli(&["FLUSHALL"]);
+            let ours = read(&store).await.expect("a free lock");
+            java_reads(&server, thread, lease, HOUR_MS / 2);
 
-        shorten_to(&store, ours, 1_000).await;
-        server.clock().advance(Duration::from_millis(HOUR_MS / 4));
+            shorten_to(&store, ours, 1_000).await;
+            server.clock().advance(Duration::from_millis(HOUR_MS / 4));
 
-        assert!(!admits_a_writer(&store).await, "{lease:?}");
+            assert!(!admits_a_writer(&store).await, "{thread} {lease:?}");
+        }
     }
 }
 
@@ -103,21 +116,25 @@ async fn shortening_our_reader_keeps_a_java_reader_of_any_version() {
 async fn shortening_our_reader_keeps_a_java_reader_that_renews_only_the_hash() {
     let server = RedisServer::builder().clock().start();
     let store = store_at(&server.url(), Dialect::RedissonRw);
-    let ours = read(&store).await.expect("a free lock");
-    java_reads(&server, Lease::Current, 60_000);
-    server.cli(&["PEXPIRE", "n", &HOUR_MS.to_string()]);
 
-    shorten_to(&store, ours, 1_000).await;
-    server.clock().advance(Duration::from_secs(120));
+    for thread in [THREAD, THREAD_ZERO] {
+        server.cli(&["FLUSHALL"]);
+        let ours = read(&store).await.expect("a free lock");
+        java_reads(&server, thread, Lease::Current, 60_000);
+        server.cli(&["PEXPIRE", "n", &HOUR_MS.to_string()]);
 
-    assert!(!admits_a_writer(&store).await);
+        shorten_to(&store, ours, 1_000).await;
+        server.clock().advance(Duration::from_secs(120));
+
+        assert!(!admits_a_writer(&store).await, "{thread}");
+    }
 }
 
 #[tokio::test]
 async fn expired_java_reader_blocks_neither_readers_nor_the_next_writer() {
     let server = RedisServer::builder().clock().start();
     let store = store_at(&server.url(), Dialect::RedissonRw);
-    java_reads(&server, Lease::Current, 60_000);
+    java_reads(&server, THREAD, Lease::Current, 60_000);
     let first = read(&store).await.expect("a shared lock");
     server.clock().advance(Duration::from_secs(120));
     let second = read(&store).await.expect("a shared lock");

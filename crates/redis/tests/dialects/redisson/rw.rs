@@ -157,6 +157,23 @@ async fn shortening_a_reader_removes_only_our_expired_readers() {
     assert_eq!(release(&store, "n", leaving).await.expect("a reply"), Released::Held);
 }
 
+#[tokio::test]
+async fn shortening_a_reader_sends_no_command_for_each_renewed_reader() {
+    let server = RedisServer::start();
+    let store = rw(&server);
+    let leaving = token();
+    assert!(is_granted(&acquire_shared(&store, "n", leaving).await, Novelty::Fresh));
+    for _ in 0..100 {
+        assert!(is_granted(&acquire_shared(&store, "n", token()).await, Novelty::Fresh));
+    }
+    let monitor = server.monitor();
+
+    shorten_to(&store, leaving, 1_000).await;
+
+    let commands = monitor.take().len();
+    assert!(commands < 20, "{commands}");
+}
+
 /// Java's asynchronous API takes any number as the thread's ID.
 #[tokio::test]
 async fn shortening_a_reader_keeps_a_java_reader_with_thread_zero_whose_first_hold_expired() {
