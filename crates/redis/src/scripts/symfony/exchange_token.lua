@@ -28,7 +28,7 @@ for i = 1, #KEYS do
     least = math.min(least or to, to)
   end
   if not from then
-    why = why or (is_taken(KEYS[i], now, true) and 't' or 'a')
+    why = why or (last(KEYS[i], now) and 't' or 'a')
   end
 end
 if mine == #KEYS then

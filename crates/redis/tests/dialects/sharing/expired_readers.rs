@@ -39,16 +39,14 @@ async fn other_readers_have_not_taken_an_expired_readers_lock() {
         let _ = shorten(&store, staying, 20_000).await;
 
         let shortened = shorten(&store, expired, 1_000).await;
-        let adopted = adopt(&store, expired).await;
 
         assert_eq!(shortened, Shortened::NotHeld(NotHeld::Absent), "{dialect:?}");
-        assert_eq!(adopted, Exchanged::NotHeld(NotHeld::Absent), "{dialect:?}");
     }
 }
 
-/// These requests do not say how the token held the lock, so it may have been a reader.
+/// Only a writer can detach its lock, so every adoption is a writer's.
 #[tokio::test]
-async fn expired_writer_gets_the_same_replies_as_a_reader() {
+async fn readers_have_taken_the_lock_of_an_expired_ticket() {
     for dialect in DIALECTS {
         let server = RedisServer::builder().clock().start();
         let store = store_at(&server.url(), dialect);
@@ -59,11 +57,9 @@ async fn expired_writer_gets_the_same_replies_as_a_reader() {
         let reader = acquire_shared(&store, "n", token()).await;
         assert!(matches!(reader, Acquired::Granted(_)), "{reader:?}");
 
-        let shortened = shorten(&store, expired, 1_000).await;
         let adopted = adopt(&store, expired).await;
 
-        assert_eq!(shortened, Shortened::NotHeld(NotHeld::Absent), "{dialect:?}");
-        assert_eq!(adopted, Exchanged::NotHeld(NotHeld::Absent), "{dialect:?}");
+        assert_eq!(adopted, Exchanged::NotHeld(NotHeld::Taken), "{dialect:?}");
     }
 }
 

@@ -25,7 +25,7 @@ local function reply(letter, reads)
   return { letter, least }
 end
 
-local how = how_held(1, count, from, true)
+local how = how_held(1, count, from)
 local first = string.sub(how, 1, 1)
 if first == 'f' or first == 'e' then
   return { 'n', how }
