@@ -1,9 +1,14 @@
 //! Tests the quarantine with Sentinel and Cluster.
 
+use std::time::Duration;
+
 use fencelock_testkit::{Persistence, RedisCluster, Replicated};
 
 use super::{assert_quarantined, connected, crash, try_after_restart};
 use crate::support::{secs, tolerant_builder, until_async, within};
+
+/// After this time, a restarted server cannot pass for one that started with the others.
+const ESTABLISHED: Duration = secs(6);
 
 #[tokio::test]
 #[ignore = "slow"]
@@ -38,6 +43,23 @@ async fn promoted_replica_that_was_already_running_is_not_delayed_needs_extended
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn replica_that_restarts_just_after_the_first_contact_is_quarantined_needs_extended() {
+    let service = Replicated::start(1);
+    let primary = service.primary();
+    let replica = service.replicas()[0];
+    tokio::time::sleep(ESTABLISHED).await;
+    let client = connected(service.url()).await;
+
+    crash(replica);
+    service.settle();
+    primary.kill();
+    service.await_failover_from(primary.port());
+
+    assert_quarantined(&try_after_restart(&client).await.unwrap_err());
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn only_the_restarted_node_of_a_cluster_is_quarantined_needs_extended() {
     let cluster = RedisCluster::builder().replicas(0).start();
     let client = connected(cluster.url()).await;
@@ -61,18 +83,39 @@ async fn restarted_node_that_the_client_has_not_used_is_quarantined_needs_extend
     let cluster = RedisCluster::builder().replicas(0).start();
     let server_of = |name: &str| &cluster.servers()[cluster.primary(cluster.slot(name.as_bytes()))];
     let url = format!("redis+cluster://{}/", server_of("{c}").addr());
+    tokio::time::sleep(ESTABLISHED).await;
     let client = tolerant_builder(&url).build().unwrap();
     let _ = within(client.mutex("{c}").lock()).await.unwrap().release().await;
 
-    // The uptime has whole seconds, so an earlier restart could precede the first contact.
-    tokio::time::sleep(secs(3)).await;
+    // The uptime has whole seconds, so it cannot show that this restart follows the first contact.
     crash(server_of("{b}"));
     cluster.wait_until_agreed();
 
     assert_quarantined(&client.mutex("{b}").try_lock().await.unwrap_err());
     let _ = within(client.mutex("{a}").wait(secs(10)).lock()).await.unwrap();
+
+    // The uptime must show that the restart precedes this client.
+    tokio::time::sleep(secs(1)).await;
     let new_client = tolerant_builder(&url).build().unwrap();
     let _ = within(new_client.mutex("{b}").wait(secs(10)).lock()).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn cluster_whose_nodes_have_all_just_started_is_not_delayed_needs_extended() {
+    let cluster = RedisCluster::builder().replicas(0).start();
+    std::thread::scope(|scope| {
+        for server in cluster.servers() {
+            scope.spawn(|| crash(server));
+        }
+    });
+
+    let client = tolerant_builder(cluster.url()).build().unwrap();
+
+    // These names belong to three different nodes.
+    for name in ["{a}", "{b}", "{c}"] {
+        let _ = within(client.mutex(name).wait(secs(10)).lock()).await.unwrap();
+    }
 }
 
 #[tokio::test]

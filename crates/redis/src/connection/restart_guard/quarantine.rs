@@ -7,6 +7,10 @@
 //! A cluster's node can return at another address, where its run is the first that its quarantine
 //! meets. Such a run is therefore trusted only if it began before the first contact with the cluster.
 //!
+//! The uptime has whole seconds, so it cannot always tell which came first. In doubt, a run counts as
+//! a restart, unless it started together with the first server that the client met. That exception
+//! lets a client use a cluster or a Sentinel service that has only just been set up.
+//!
 //! Only acquires need to be refused. A waiter that a snapshot has restored gets no hand-off, because
 //! its subscription ended with the old run and only an acquire can register another. A local pass
 //! continues a lease that the period already covers.
@@ -26,6 +30,10 @@ use crate::{
     error::{self, Failure},
 };
 
+/// The most by which the uptimes of servers differ if they were started together. That is a second,
+/// plus the rounding of both.
+const START_SPREAD: Duration = Duration::from_secs(3);
+
 /// The quarantine of one server, or of the successive primaries of a Sentinel service.
 #[derive(Debug)]
 pub(crate) struct Quarantine {
@@ -36,6 +44,7 @@ pub(crate) struct Quarantine {
     created_at: Moment,
     first: OnceLock<Run>,
     cluster_met_at: Arc<OnceLock<Moment>>,
+    first_server_info: Arc<OnceLock<Arc<ServerInfo>>>,
 }
 
 /// One process of a server.
@@ -56,6 +65,7 @@ impl Quarantine {
             created_at: rt::boottime_now(),
             first: OnceLock::new(),
             cluster_met_at: Arc::clone(&needs.cluster_met_at),
+            first_server_info: Arc::clone(&needs.first_server_info),
         }
     }
 
@@ -64,10 +74,14 @@ impl Quarantine {
         let Some(server_info) = session.known_server_info() else { return };
         let Some(id) = &server_info.incarnation else { return };
 
+        self.first_server_info.get_or_init(|| Arc::clone(server_info));
         self.first.get_or_init(|| Run { id: id.clone(), endpoint: session.endpoint().clone() });
     }
 
     /// Returns whether `INFO` could show a restart, because an earlier run or the cluster is known.
+    ///
+    /// A cluster's primary refuses writes for its first two seconds, so the requests of the client's
+    /// first second cannot get a lock from a run that began after the first contact.
     pub(super) fn can_see_a_restart(&self) -> bool {
         self.first.get().is_some() || self.time_with_cluster().is_some_and(|time| time >= ROUNDING)
     }
@@ -88,11 +102,13 @@ impl Quarantine {
 
         let age = server_info.age();
         let ago = uptime.saturating_add(age);
+        let is_original = self.started_with_first_server(ago);
         let is_trusted = if *run_id == first.id {
-            self.time_with_cluster().is_none_or(|time| was_already_running(ago, time, false))
+            self.time_with_cluster().is_none_or(|time| was_already_running(ago, time, is_original))
         } else {
             let client_age = rt::boottime_now().saturating_since(self.created_at);
-            was_already_running(ago, client_age, *session.endpoint() == first.endpoint)
+            let is_other_server = *session.endpoint() != first.endpoint;
+            was_already_running(ago, client_age, is_original && is_other_server)
         };
         if is_trusted {
             return None;
@@ -100,6 +116,14 @@ impl Quarantine {
 
         let left = left_of(self.period, uptime, self.drift).saturating_sub(age);
         if left.is_zero() { None } else { Some(Restart { ago, left }) }
+    }
+
+    /// Returns whether a run with this uptime is about as old as the first that the client met, or older.
+    fn started_with_first_server(&self, uptime: Duration) -> bool {
+        let Some(first) = self.first_server_info.get() else { return false };
+        let Some(reported) = first.uptime else { return false };
+
+        reported.saturating_add(first.age()) <= uptime.saturating_add(START_SPREAD)
     }
 
     /// Builds the error for a quarantined server.
@@ -114,14 +138,12 @@ impl Quarantine {
     }
 }
 
-/// Returns whether another run is older than the client, and so is a promoted replica.
-///
-/// The uptime is inexact. In doubt, a run at the first one's address is a restart, and any other is not.
-fn was_already_running(uptime: Duration, client_age: Duration, is_at_first_address: bool) -> bool {
-    if is_at_first_address {
-        uptime > client_age.saturating_add(ROUNDING)
-    } else {
+/// Returns whether a run is older than the client, or `in_doubt` if the uptime is too inexact to tell.
+fn was_already_running(uptime: Duration, client_age: Duration, in_doubt: bool) -> bool {
+    if in_doubt {
         uptime.saturating_add(ROUNDING) > client_age
+    } else {
+        uptime > client_age.saturating_add(ROUNDING)
     }
 }
 
@@ -130,11 +152,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn address_decides_only_if_the_uptime_leaves_doubt() {
+    fn uptime_leaves_doubt_only_within_its_rounding() {
         let client_age = Duration::from_secs(10);
         let judge = |uptime| {
             let uptime = Duration::from_secs(uptime);
-            [true, false].map(|is_first| was_already_running(uptime, client_age, is_first))
+            [false, true].map(|in_doubt| was_already_running(uptime, client_age, in_doubt))
         };
 
         assert_eq!(judge(9), [false, false]);

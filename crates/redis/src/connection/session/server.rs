@@ -9,7 +9,7 @@ use fencelock_core::{Drift, Moment};
 use fencelock_store::StoreError;
 use redis::Value;
 
-use super::{CompareAndDelete, replicas::ReplicaSeen};
+use super::{CompareAndDelete, ServerInfo, replicas::ReplicaSeen};
 use crate::{
     config::url::{Endpoint, RedisUrl},
     connection::transport::handshake,
@@ -46,6 +46,8 @@ pub(crate) struct Needs {
     pub(crate) drift: Drift,
     /// When the client got its first slot map. It stays empty outside a cluster.
     pub(crate) cluster_met_at: Arc<OnceLock<Moment>>,
+    /// The first `INFO` that the quarantine saw, from any of the store's servers.
+    pub(crate) first_server_info: Arc<OnceLock<Arc<ServerInfo>>>,
 }
 
 /// The settings and capabilities shared by all sessions with a server.
