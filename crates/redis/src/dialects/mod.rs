@@ -85,7 +85,7 @@ use self::{common::ops::DialectOps, native::Native, plain::formats, symfony::Sym
 /// | `redisson-fenced` | As `redisson` | Also `redisson_lock_token:{NAME}` | As `redisson` |
 /// | `redisson-spin` | As `redisson` | As `redisson` | None |
 /// | `redisson-fair` | As `redisson` | `redisson_lock_queue:{NAME}`, `redisson_lock_timeout:{NAME}` | One per waiter |
-/// | `redisson-rw` | Hash with `mode` | One expiry key per reader | `redisson_rwlock:{NAME}` |
+/// | `redisson-rw` | Hash of `mode`, and of each holder to its count, which is `01` for our readers | One expiry key per reader | `redisson_rwlock:{NAME}` |
 /// | `redisson-permits` | Free permits | `{NAME}:timeout` | `redisson_sc:{NAME}` |
 /// | `redisson-semaphore` | Free permits | `{NAME}:fencelock_permits` | `redisson_sc:{NAME}` |
 /// | `redisson-latch` | Remaining count | `{NAME}:fencelock_steps` | `redisson_countdownlatch__channel__{NAME}` |

@@ -279,22 +279,3 @@ fn java_reader_release_keeps_the_rust_reader_needs_redisson() {
     let _ = done(&mut others, "release");
     drop(lock.try_read().expect("the lock is free"));
 }
-
-/// A shortened reader's count is spelled differently, and Redisson must still read it as one hold.
-#[test]
-#[ignore = "needs Java and Maven"]
-fn java_reader_release_keeps_a_shortened_rust_reader_needs_redisson() {
-    let fixture = fixture("Redisson, write lock");
-    let (mut reader, mut writer) = (fixture.driver(), fixture.driver());
-    let _ = done(&mut reader, "as read");
-    let _ = done(&mut reader, &format!("acquire n {LEASE} 0"));
-
-    let lock = fixture.locks().rwlock("n").ttl(Duration::from_secs(600));
-    let guard = lock.min_hold(Duration::from_secs(60)).read().expect("a shared lock");
-    assert_eq!(guard.release(), Released::Held);
-
-    let _ = done(&mut reader, "release");
-
-    let answer = writer.ask(&format!("acquire n {LEASE} 0"));
-    assert!(matches!(answer, Reply::Busy), "{answer:?}");
-}

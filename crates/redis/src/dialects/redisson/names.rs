@@ -94,7 +94,7 @@ pub(super) fn suffixed(key: &[u8], what: &str) -> Vec<u8> {
     }
 }
 
-/// A thread ID that no Java thread has.
+/// A thread ID that no Java thread has, although a caller of the asynchronous API can pass it.
 const NO_THREAD: &[u8] = b":0";
 
 /// Returns the hash field for a token without an explicit owner.

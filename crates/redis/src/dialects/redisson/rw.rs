@@ -215,8 +215,12 @@ async fn shorten(
     driver::shorten(executor, call, request, by).await
 }
 
-static EXCHANGE_TOKEN: Lazy<Script> =
-    script!(REDISSON_RW_LEASE, "acl.lua", "redisson/rw/exchange_token.lua");
+static EXCHANGE_TOKEN: Lazy<Script> = script!(
+    REDISSON_RW_LEASE,
+    "acl.lua",
+    "redisson/rw/readers.lua",
+    "redisson/rw/exchange_token.lua"
+);
 
 async fn exchange_token(
     executor: &Executor,
@@ -238,8 +242,13 @@ async fn exchange_token(
     driver::exchange_token(executor, call, request, by, tagged::no_fence).await
 }
 
-static DOWNGRADE: Lazy<Script> =
-    script!(REDISSON_RW_LEASE, "redisson/rw/free.lua", "acl.lua", "redisson/rw/downgrade.lua");
+static DOWNGRADE: Lazy<Script> = script!(
+    REDISSON_RW_LEASE,
+    "redisson/rw/readers.lua",
+    "redisson/rw/free.lua",
+    "acl.lua",
+    "redisson/rw/downgrade.lua"
+);
 
 async fn downgrade(
     executor: &Executor,

@@ -53,12 +53,15 @@ async fn admits_a_writer(store: &RedisStore) -> bool {
 async fn reader_waits_for_an_old_reader_whose_release_would_remove_it() {
     let server = RedisServer::start();
     let store = store_at(&server.url(), Dialect::RedissonRw);
-    for (lease, joins) in
-        [(Lease::Current, true), (Lease::WithoutBraces, false), (Lease::HashOnly, false)]
-    {
-        server.cli(&["FLUSHALL"]);
-        java_reads(&server, THREAD, lease, HOUR_MS);
-        assert_eq!(read(&store).await.is_some(), joins, "{lease:?}");
+    let cases = [(Lease::Current, true), (Lease::WithoutBraces, false), (Lease::HashOnly, false)];
+
+    for thread in [THREAD, THREAD_ZERO] {
+        for (lease, joins) in cases {
+            server.cli(&["FLUSHALL"]);
+            java_reads(&server, thread, lease, HOUR_MS);
+
+            assert_eq!(read(&store).await.is_some(), joins, "{thread} {lease:?}");
+        }
     }
 }
 

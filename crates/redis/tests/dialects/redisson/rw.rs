@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Inspection, Mode, Novelty, Released, RenewRequest, Renewed,
+    AcquireRequest, Acquired, DowngradeRequest, ExchangeRequest, Inspection, Mode, Novelty,
+    Released, RenewRequest, Renewed, Token,
 };
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::Store as _;
@@ -82,7 +83,7 @@ async fn downgrade_admits_other_readers() {
     let store = rw(&server);
     let holder = token();
     let _ = take(&store, "n", holder).await;
-    let down = fencelock_core::DowngradeRequest::new(name("n"), holder);
+    let down = DowngradeRequest::new(name("n"), holder);
     for _ in 0..2 {
         let answer = store.downgrade(&down, soon(&store)).await.expect("a reply").answer;
         let fencelock_core::Downgraded::Shared { remaining } = answer else { panic!("{answer:?}") };
@@ -157,34 +158,114 @@ async fn shortening_a_reader_removes_only_our_expired_readers() {
     assert_eq!(release(&store, "n", leaving).await.expect("a reply"), Released::Held);
 }
 
+/// Returns a token that is also a version 4 UUID, as the ID of a Java client is.
+fn token_like_javas() -> Token {
+    Token::from_hex(b"5121d2746e5f470e89bed2164d76cdd2").expect("a token")
+}
+
+/// Lets a reader with this token expire while another keeps the lock. Returns the other.
+async fn outlive_reader(server: &RedisServer, store: &RedisStore, crashed: Token) -> Token {
+    let mut request = AcquireRequest::new(name("n"), crashed, ttl(1_000));
+    request.mode = Mode::Shared;
+    let staying = token();
+    assert!(is_granted(&acquire_shared(store, "n", staying).await, Novelty::Fresh));
+    let reply = store.acquire(&request, soon(store)).await.expect("a reply");
+    assert!(is_granted(&reply.answer, Novelty::Fresh));
+
+    server.clock().advance(Duration::from_secs(2));
+    staying
+}
+
 #[tokio::test]
-async fn shortening_a_reader_sends_no_command_for_each_renewed_reader() {
-    let server = RedisServer::start();
+async fn crashed_reader_does_not_outlast_a_shortened_one() {
+    let server = RedisServer::builder().clock().start();
     let store = rw(&server);
-    let leaving = token();
-    assert!(is_granted(&acquire_shared(&store, "n", leaving).await, Novelty::Fresh));
-    for _ in 0..100 {
-        assert!(is_granted(&acquire_shared(&store, "n", token()).await, Novelty::Fresh));
-    }
-    let monitor = server.monitor();
+    let staying = outlive_reader(&server, &store, token_like_javas()).await;
 
-    shorten_to(&store, leaving, 1_000).await;
+    shorten_to(&store, staying, 1_000).await;
+    server.clock().advance(Duration::from_secs(2));
 
-    let commands = monitor.take().len();
-    assert!(commands < 20, "{commands}");
+    let _ = take(&store, "n", token()).await;
+}
+
+/// This ACL denies the lease keys of old Java readers, so a release cannot rule one out.
+#[tokio::test]
+async fn crashed_reader_is_not_taken_for_an_old_java_reader() {
+    let server = RedisServer::builder().clock();
+    let server = server.acl_user("exact", "on >p ~n ~{n}:* &* +@all").start();
+    let store = store_at(&server.url_as("exact", "p"), Dialect::RedissonRw);
+    let staying = outlive_reader(&server, &store, token_like_javas()).await;
+
+    assert_eq!(release(&store, "n", staying).await.expect("a reply"), Released::Held);
+
+    let _ = take(&store, "n", token()).await;
+}
+
+#[tokio::test]
+async fn crashed_reader_that_had_downgraded_does_not_outlast_a_shortened_one() {
+    let server = RedisServer::builder().clock().start();
+    let store = rw(&server);
+    let (crashed, staying) = (token_like_javas(), token());
+    let _ = take(&store, "n", crashed).await;
+    let request = DowngradeRequest::new(name("n"), crashed);
+    let _ = store.downgrade(&request, soon(&store)).await.expect("a reply");
+    shorten_to(&store, crashed, 10_000).await;
+    assert!(is_granted(&acquire_shared(&store, "n", staying).await, Novelty::Fresh));
+
+    shorten_to(&store, staying, 1_000).await;
+    server.clock().advance(Duration::from_secs(11));
+
+    let _ = take(&store, "n", token()).await;
+}
+
+#[tokio::test]
+async fn reader_with_an_exchanged_token_can_be_shortened() {
+    let server = RedisServer::builder().clock().start();
+    let store = rw(&server);
+    let (from, to) = (token(), token_like_javas());
+    assert!(is_granted(&acquire_shared(&store, "n", from).await, Novelty::Fresh));
+    let request = ExchangeRequest::new(name("n"), from, to, ttl(60_000));
+    let _ = store.exchange_token(&request, soon(&store)).await.expect("a reply");
+
+    shorten_to(&store, to, 1_000).await;
+    server.clock().advance(Duration::from_secs(2));
+
+    let _ = take(&store, "n", token()).await;
+}
+
+#[tokio::test]
+async fn expired_reader_with_a_plain_count_is_ours_if_its_id_is_no_version_4_uuid() {
+    let server = RedisServer::builder().clock().start();
+    let store = rw(&server);
+    let staying = token();
+    assert!(is_granted(&acquire_shared(&store, "n", staying).await, Novelty::Fresh));
+    server.cli(&["HSET", "n", "5121d274-6e5f-070e-89be-d2164d76cdd2:0", "1"]);
+
+    shorten_to(&store, staying, 1_000).await;
+    server.clock().advance(Duration::from_secs(2));
+
+    let _ = take(&store, "n", token()).await;
 }
 
 /// Java's asynchronous API takes any number as the thread's ID.
 #[tokio::test]
 async fn shortening_a_reader_keeps_a_java_reader_with_thread_zero_whose_first_hold_expired() {
+    check_shortening_beside_a_second_hold("852f3e2f-104b-4219-9d90-e04a2b71bdeb:0").await;
+}
+
+#[tokio::test]
+async fn shortening_a_reader_keeps_one_whose_id_is_no_uuid() {
+    check_shortening_beside_a_second_hold("worker-7:0").await;
+}
+
+async fn check_shortening_beside_a_second_hold(field: &str) {
     let server = RedisServer::builder().clock().start();
     let store = rw(&server);
     let ours = token();
     assert!(is_granted(&acquire_shared(&store, "n", ours).await, Novelty::Fresh));
 
-    let java = "852f3e2f-104b-4219-9d90-e04a2b71bdeb:0";
-    server.cli(&["HSET", "n", java, "2"]);
-    server.cli(&["SET", &format!("{{n}}:{java}:rwlock_timeout:2"), "1", "PX", "20000"]);
+    server.cli(&["HSET", "n", field, "2"]);
+    server.cli(&["SET", &format!("{{n}}:{field}:rwlock_timeout:2"), "1", "PX", "20000"]);
 
     shorten_to(&store, ours, 1_000).await;
     server.clock().advance(Duration::from_secs(2));

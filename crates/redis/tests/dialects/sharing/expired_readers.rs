@@ -58,8 +58,11 @@ async fn readers_have_taken_the_lock_of_an_expired_ticket() {
         assert!(matches!(reader, Acquired::Granted(_)), "{reader:?}");
 
         let adopted = adopt(&store, expired).await;
+        let shortened = shorten(&store, expired, 1_000).await;
 
         assert_eq!(adopted, Exchanged::NotHeld(NotHeld::Taken), "{dialect:?}");
+        // This request does not say how the token held the lock, so it may have been a reader.
+        assert_eq!(shortened, Shortened::NotHeld(NotHeld::Absent), "{dialect:?}");
     }
 }
 

@@ -81,7 +81,7 @@ for i = 1, count do
     redis.call('PEXPIRE', KEYS[i], ttl)
   else
     local left = redis.call('PTTL', KEYS[i])
-    redis.call('HSET', KEYS[i], 'mode', 'read', own, '1')
+    redis.call('HSET', KEYS[i], 'mode', 'read', own, OUR_COUNT)
     redis.call('SET', KEYS[count + i], '1', 'PX', ttl)
     -- A hash of readers without an end stays one: somebody made it so.
     if left ~= -1 and left < tonumber(ttl) then

@@ -1,5 +1,5 @@
--- downgrade (redisson rw): the writer becomes a reader for the rest of its lease. Begins with held.lua
--- and free.lua.
+-- downgrade (redisson rw): the writer becomes a reader for the rest of its lease. Begins with held.lua,
+-- readers.lua and free.lua.
 --
 -- KEYS  1 the name, 2 the key of a reader's lease
 -- ARGV  1 the token's own field, 2 how to tell (free.lua), 3 the channel
@@ -23,7 +23,7 @@ need(KEYS[1], 'HDEL', 'HLEN', 'HSET')
 need(KEYS[2], 'SET')
 -- First, because a full server allows it and every write after it.
 redis.call('HDEL', KEYS[1], own .. ':write')
-redis.call('HSET', KEYS[1], own, '1')
+redis.call('HSET', KEYS[1], own, OUR_COUNT)
 redis.call('SET', KEYS[2], '1', 'PX', math.max(left, 1))
 after_writer(KEYS[1], ARGV[2], ARGV[3])
 return { 'd', left }

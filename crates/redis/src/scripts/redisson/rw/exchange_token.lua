@@ -1,5 +1,5 @@
 -- exchange_token (redisson rw): another token for a lease, keeping or prolonging the expiry. Begins
--- with held.lua.
+-- with held.lua and readers.lua.
 --
 -- KEYS  the names, in order, none twice; then the keys of readers' leases by `from`; then those by `to`
 -- ARGV  1 how many names, 2 and 3 the own fields of `from` and `to`, 4 ttl_ms
@@ -55,7 +55,7 @@ for i = 1, count do
     redis.call('HDEL', KEYS[i], from .. ':write')
   else
     local left = redis.call('PTTL', KEYS[count + i])
-    redis.call('HSET', KEYS[i], to, '1')
+    redis.call('HSET', KEYS[i], to, OUR_COUNT)
     redis.call('SET', KEYS[2 * count + i], '1', 'PX', math.max(left, ttl))
     redis.call('HDEL', KEYS[i], from)
     redis.call('DEL', KEYS[count + i])

@@ -11,58 +11,43 @@
 -- Covers the time that passes inside a script, in ms.
 local TTL_TOLERANCE = 1000
 
--- The count of one of our readers once it has been shortened. Redisson reads it as 1, and never
--- writes it.
-local SHORTENED = '01'
+-- The count of each of our readers. Redisson reads it as 1, and never writes it.
+local OUR_COUNT = '01'
 
-local function may_be_ours(field)
-  return string.sub(field, -2) == ':0'
+local UUID_LENGTH = 36
+-- The position of a UUID's version digit. Its variant begins the next group.
+local UUID_VERSION_AT = 15
+
+-- Our fields are `UUID:0`, but Java can pass that thread ID too. Its UUID always has version 4, so
+-- only those fields need a look at the count. That saves a command for most readers, and recognises
+-- most of those that 0.2.0 stored with the count 1.
+local function is_ours(key, field)
+  if string.sub(field, UUID_LENGTH + 1) ~= ':0' then
+    return false
+  end
+
+  local may_be_java = string.find(field, '^4...%-[89ab]', UUID_VERSION_AT)
+  return not may_be_java or redis.call('HGET', key, field) == OUR_COUNT
 end
 
--- Java can pass thread ID 0 too, but its client ID is always a version 4 UUID. So is one of our
--- tokens in 64, which then gets the caution that a Java reader gets.
-local function is_ours(field, count)
-  local may_be_java = string.find(field, '^%x+%-%x+%-4%x+%-[89ab]')
-  return count == SHORTENED or may_be_ours(field) and not may_be_java
-end
-
--- Returns the fields of the shortened readers, and whether the lock has any other reader.
-local function shortened_readers(key)
-  local fields, has_others, cursor = {}, false, '0'
-  repeat
-    -- The dialect's ACL does not allow HGETALL.
-    local page = redis.call('HSCAN', key, cursor, 'COUNT', '1000')
-    local entries = page[2]
-    for i = 1, #entries, 2 do
-      if entries[i + 1] == SHORTENED then
-        fields[#fields + 1] = entries[i]
-      elseif entries[i] ~= 'mode' then
-        has_others = true
+-- Removes the fields of our readers whose leases have ended, and makes the lock expire with the last
+-- of the others. A shortened reader may never be released, so the hash would otherwise grow.
+local function expire_with_readers(key, before)
+  local longest, has_java_reader = 1, false
+  for _, field in ipairs(redis.call('HKEYS', key)) do
+    if is_ours(key, field) then
+      local left = redis.call('PTTL', before .. field .. ':rwlock_timeout:1')
+      longest = math.max(longest, left)
+      if left == -2 then
+        redis.call('HDEL', key, field)
       end
-    end
-    cursor = page[1]
-  until cursor == '0'
-  return fields, has_others
-end
-
--- Records that the reader `own` has been shortened, and makes the lock expire with its last reader if
--- all have been. Removes those that have expired, because they may never be released.
-local function expire_with_readers(key, before, own)
-  redis.call('HSET', key, own, SHORTENED)
-
-  local fields, has_others = shortened_readers(key)
-  local longest = 1
-  for _, field in ipairs(fields) do
-    local left = redis.call('PTTL', before .. field .. ':rwlock_timeout:1')
-    longest = math.max(longest, left)
-    if left == -2 then
-      redis.call('HDEL', key, field)
+    elseif field ~= 'mode' then
+      has_java_reader = true
     end
   end
 
-  -- Any other reader may be an old version, whose key understates its lease. It sets the lock's
-  -- expiry itself when it leaves.
-  if not has_others then
+  -- An old version of Redisson renews only the hash, so its reader's key may understate the lease.
+  if not has_java_reader then
     redis.call('PEXPIRE', key, longest, 'LT')
   end
 end
@@ -72,12 +57,12 @@ end
 local function reader_leases(key, before)
   local most, missing = 0, {}
   for _, field in ipairs(redis.call('HKEYS', key)) do
-    local count = field ~= 'mode' and string.sub(field, -6) ~= ':write' and redis.call('HGET', key, field)
-    for i = tonumber(count) or 0, 1, -1 do
+    local holds = field ~= 'mode' and string.sub(field, -6) ~= ':write' and tonumber(redis.call('HGET', key, field))
+    for i = holds or 0, 1, -1 do
       local suffix = field .. ':rwlock_timeout:' .. i
       local left = redis.call('PTTL', before .. suffix)
       most = math.max(most, left)
-      if left == -2 and not is_ours(field, count) then
+      if left == -2 and not is_ours(key, field) then
         missing[#missing + 1] = key .. ':' .. suffix
       end
     end
@@ -94,7 +79,7 @@ end
 -- Returns whether a reader can join. An old reader's release would delete the hash under it.
 local function may_join(key, before)
   for _, field in ipairs(redis.call('HKEYS', key)) do
-    if field ~= 'mode' and not may_be_ours(field) then
+    if field ~= 'mode' and not is_ours(key, field) then
       return not has_hidden_reader(key, reader_leases(key, before))
     end
   end

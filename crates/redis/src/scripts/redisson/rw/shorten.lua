@@ -15,7 +15,7 @@ local how = how_held(1, count, own, true)
 if how ~= 'w' and how ~= 'r' then
   return how
 end
-need(KEYS[1], 'HDEL', 'HSCAN', 'HSET')
+need(KEYS[1], 'HDEL', 'HGET', 'HKEYS')
 local most = 0
 for i = 1, count do
   local channel, before = ARGV[3 + 2 * i], ARGV[4 + 2 * i]
@@ -24,7 +24,7 @@ for i = 1, count do
   local left = redis.call('PTTL', at)
   redis.call('PEXPIRE', at, ttl, 'LT')
   if how == 'r' then
-    expire_with_readers(KEYS[i], before, own)
+    expire_with_readers(KEYS[i], before)
   end
   -- The waiters' timers are still set to the old expiry.
   say(ARGV[4], channel, '1')
