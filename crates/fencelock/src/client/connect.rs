@@ -147,7 +147,7 @@ impl ClientBuilder {
     /// Sets the [`RestartGuard`]. Only the native dialect supports one that is not `Off`.
     ///
     /// This overrides the URL's `quarantine`. By default, a client that sees its server restart without
-    /// the append-only file takes no lock for 31 s, but a new client is not delayed.
+    /// the append-only file takes no lock for 31 s, but a new client is not protected.
     pub fn restart_guard(self, guard: RestartGuard) -> Self {
         Self { guard: Some(guard), ..self }
     }

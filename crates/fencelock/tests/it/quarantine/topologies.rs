@@ -104,9 +104,12 @@ async fn restarted_node_that_the_client_has_not_used_is_quarantined_needs_extend
 #[ignore = "slow"]
 async fn cluster_whose_nodes_have_all_just_started_is_not_delayed_needs_extended() {
     let cluster = RedisCluster::builder().replicas(0).start();
+    for server in cluster.servers() {
+        server.kill();
+    }
     std::thread::scope(|scope| {
         for server in cluster.servers() {
-            scope.spawn(|| crash(server));
+            scope.spawn(|| server.restart());
         }
     });
 

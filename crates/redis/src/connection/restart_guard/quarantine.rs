@@ -9,7 +9,8 @@
 //!
 //! The uptime has whole seconds, so it cannot always tell which came first. In doubt, a run counts as
 //! a restart, unless it started together with the first server that the client met. That exception
-//! lets a client use a cluster or a Sentinel service that has only just been set up.
+//! lets a client use a cluster or a Sentinel service that has only just been set up. A client that
+//! meets such a young server is new to it, and cannot see that server's own restart either.
 //!
 //! Only acquires need to be refused. A waiter that a snapshot has restored gets no hand-off, because
 //! its subscription ended with the old run and only an acquire can register another. A local pass
@@ -102,7 +103,7 @@ impl Quarantine {
 
         let age = server_info.age();
         let ago = uptime.saturating_add(age);
-        let is_original = self.started_with_first_server(ago);
+        let is_original = self.is_as_old_as_first_server(ago);
         let is_trusted = if *run_id == first.id {
             self.time_with_cluster().is_none_or(|time| was_already_running(ago, time, is_original))
         } else {
@@ -119,7 +120,7 @@ impl Quarantine {
     }
 
     /// Returns whether a run with this uptime is about as old as the first that the client met, or older.
-    fn started_with_first_server(&self, uptime: Duration) -> bool {
+    fn is_as_old_as_first_server(&self, uptime: Duration) -> bool {
         let Some(first) = self.first_server_info.get() else { return false };
         let Some(reported) = first.uptime else { return false };
 
@@ -138,9 +139,9 @@ impl Quarantine {
     }
 }
 
-/// Returns whether a run is older than the client, or `in_doubt` if the uptime is too inexact to tell.
-fn was_already_running(uptime: Duration, client_age: Duration, in_doubt: bool) -> bool {
-    if in_doubt {
+/// Returns whether a run is older than the client, or `trusts_doubt` if the uptime cannot tell.
+fn was_already_running(uptime: Duration, client_age: Duration, trusts_doubt: bool) -> bool {
+    if trusts_doubt {
         uptime.saturating_add(ROUNDING) > client_age
     } else {
         uptime > client_age.saturating_add(ROUNDING)
@@ -156,7 +157,7 @@ mod tests {
         let client_age = Duration::from_secs(10);
         let judge = |uptime| {
             let uptime = Duration::from_secs(uptime);
-            [false, true].map(|in_doubt| was_already_running(uptime, client_age, in_doubt))
+            [false, true].map(|trusts_doubt| was_already_running(uptime, client_age, trusts_doubt))
         };
 
         assert_eq!(judge(9), [false, false]);
