@@ -327,8 +327,8 @@ class Client(_native.Client):
         The store keeps the first caller's limit, and grants a request while it fits both that limit
         and the caller's own. To lower the limit, deploy the new one. To raise it, also call
         `set_limit`. Until then, each process logs one warning, and a request for more permits than
-        the stored limit raises `Misconfigured`. Waiters are served in order, so one with a low
-        limit also delays those behind it.
+        the stored limit raises `Misconfigured`. Except in Redisson's dialects, waiters are served
+        in order, so one with a low limit also delays those behind it.
 
         Permits have no fencing token. The other arguments are those of `lock`, but
         `hold_after_cancel` and `in_transaction` apply only to a holder of all the permits.
@@ -657,10 +657,11 @@ class Client(_native.Client):
         """Takes over the lock of a ticket from `Guard.detach`, here or in Rust, and renews it.
 
         The client needs the same store, dialect and key prefix as the ticket's. The guard has the
-        ticket's TTL and a higher fencing token, but no `max_hold`, `min_hold`, `progress_within` or
-        metadata. A ticket works once, so a task that is retried or redelivered cannot adopt it
-        again. Such a task should release the ticket's lock, ignoring `Lost`, and work under a lock
-        of its own.
+        ticket's TTL, and a higher fencing token if the store has them. It has no `max_hold`,
+        `min_hold`, `progress_within` or metadata.
+
+        A ticket works once, so a task that is retried or redelivered cannot adopt it again. Such a
+        task should release the ticket's lock, ignoring `Lost`, and work under a lock of its own.
 
         Because its token is new, the adopter makes its own first operation on a fenced resource, as
         `Guard` describes. The resource refuses the sender from then on.
