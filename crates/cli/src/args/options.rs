@@ -11,7 +11,7 @@ pub(crate) struct ModeArgs {
     /// Take a shared (read) lock
     ///
     /// Readers run together, but never alongside an exclusive holder. Waiters are served in order.
-    /// The dialects redisson-rw and symfony have no order, so their readers can starve a writer.
+    /// The dialects redisson-rw and symfony have no queue, so their readers can starve a writer.
     /// Shared locks have no fencing token. --shared=false selects an exclusive lock.
     #[arg(short, long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(super) shared: Option<String>,
@@ -25,16 +25,17 @@ pub(crate) struct ModeArgs {
     pub(super) permits: Option<String>,
     /// Use a semaphore with N permits in total
     ///
-    /// N is 1 to 1000000. The store keeps the first caller's limit until `resize` changes it, and a
-    /// command must fit both that limit and its own. Waiters are served in order, whatever their
-    /// permits and limits. Semaphores have no fencing token.
+    /// N is 1 to 1000000. The store keeps the first caller's limit until `resize` changes it, or the
+    /// name has been idle for ten minutes. A command's permits must fit both that limit and its own.
+    /// Waiters are served in order, whatever their permits and limits. Semaphores have no fencing
+    /// token.
     ///
     /// Asking for more permits than the stored limit exits with 64, or 78 if the limit came from the
     /// environment or a file. While a name is in use as a semaphore, exclusive and shared requests
     /// exit with 75.
     ///
-    /// Redisson's dialects have no order, so a request for many permits can starve. The dialect
-    /// redisson-semaphore stores no limit, and so cannot refuse too many permits. Use --wait there.
+    /// Redisson's semaphores have no queue, so a request for many permits can starve. The dialect
+    /// redisson-semaphore stores no limit, so a request for too many permits waits until --wait ends.
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     pub(super) limit: Option<String>,
 }

@@ -327,8 +327,8 @@ class Client(_native.Client):
         The store keeps the first caller's limit, and grants a request while it fits both that limit
         and the caller's own. To lower the limit, deploy the new one. To raise it, also call
         `set_limit`. Until then, each process logs one warning, and a request for more permits than
-        the stored limit raises `Misconfigured`. Except in Redisson's dialects, waiters are served
-        in order, so one with a low limit also delays those behind it.
+        the stored limit raises `Misconfigured`. Except in Redisson's semaphores, waiters are
+        served in order, so one with a low limit also delays those behind it.
 
         Permits have no fencing token. The other arguments are those of `lock`, but
         `hold_after_cancel` and `in_transaction` apply only to a holder of all the permits.
