@@ -35,12 +35,15 @@ fn fail_over(cluster: &RedisCluster, old: &RedisServer) {
 #[tokio::test]
 async fn redirection_from_a_replica_is_followed() {
     let cluster = RedisCluster::builder().replicas(1).start();
+    // A server that has just become a replica can be slow to confirm the next dialect's grant.
+    let url = format!("{}?acknowledge_within=5s", cluster.url());
+
     for dialect in DIALECTS {
         // Choose a name on the primary that has a replica.
         let is_there = |at: &&String| cluster.slot(&key_of(dialect, &name(at))) < 5_000;
         let all = names_on_all_primaries();
         let at = all.iter().find(is_there).expect("a name of the first primary");
-        let store = store_at(&cluster.url(), dialect);
+        let store = store_at(&url, dialect);
         let mine = token();
         let _ = take(&store, at, mine).await;
         for server in cluster.servers() {
