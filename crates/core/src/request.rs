@@ -241,12 +241,14 @@ pub struct ShortenRequest {
     /// The value that the holder wrote. A store that compares whole values checks it instead of
     /// `token`; other stores ignore it.
     pub value: Option<Arc<Proof>>,
+    /// How the lease was held, if the caller knows. See [`RenewRequest::mode`].
+    pub mode: Option<Mode>,
 }
 
 impl ShortenRequest {
     /// Creates a request with the default retention.
     pub fn new(names: impl Into<Names>, token: Token, ttl: Ttl) -> Self {
-        Self { names: names.into(), token, ttl, retain: Retain::DEFAULT, value: None }
+        Self { names: names.into(), token, ttl, retain: Retain::DEFAULT, value: None, mode: None }
     }
 }
 

@@ -195,6 +195,7 @@ async fn shorten(context: &Context, lease: &RenewRequest, limit: Moment) -> Stor
     let mut request = ShortenRequest::new(lease.names.clone(), lease.token, lease.ttl);
     request.retain = lease.retain;
     request.value.clone_from(&lease.value);
+    request.mode.clone_from(&lease.mode);
 
     let by = context.timeouts().repeatable(limit);
     context.call(context.store.shorten(&request, by)).await.result

@@ -152,7 +152,7 @@ async fn shorten(
     call.arg(NEARER).arg(request.names.len());
     call.arg(&member(&request.token));
     call.arg(request.ttl.as_millis());
-    call.arg(tagged::reader_argument(None));
+    call.arg(tagged::reader_argument(request.mode.as_ref()));
     driver::shorten(executor, call, request, by).await
 }
 

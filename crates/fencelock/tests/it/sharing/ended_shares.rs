@@ -7,9 +7,9 @@ use fencelock::{
     Client, Error, LossReason, Released,
     config::{QuorumBuilder, Renew},
 };
-use fencelock_testkit::RedisServer;
+use fencelock_testkit::{Proxy, RedisServer};
 
-use crate::support::{name, quorum_builder, quorum_servers, secs};
+use crate::support::{name, quorum_builder, quorum_servers, secs, until};
 
 const SHORT: Duration = secs(25);
 const LONG: Duration = QuorumBuilder::MAX_TTL;
@@ -118,5 +118,83 @@ async fn renewal_of_a_writer_reports_that_a_reader_took_the_lock() {
         let _reader = lock.read().await.unwrap();
         assert_eq!(reason(renewed.renew(SHORT).await), Some(LossReason::Taken), "{dialect}");
         assert_eq!(kept.release().await, Released::Taken, "{dialect}");
+    }
+}
+
+/// Runs `call`, which renews a lease and then shortens it. Between those requests, the lease expires
+/// and another reader acquires the name `n`.
+async fn lose_before_shortening<T>(
+    server: &RedisServer,
+    proxy: &Proxy,
+    dialect: &str,
+    call: impl Future<Output = T>,
+) -> T {
+    let rival = Client::builder(server.url()).request_timeout(secs(20)).dialect(dialect);
+    let rival = rival.build().unwrap().rwlock("n");
+    let displace = async {
+        until("the lease is renewed", || proxy.held_replies() > 0).await;
+        server.clock().advance(LONG + secs(1));
+        let reader = rival.read().await.unwrap();
+        proxy.release_replies();
+        reader
+    };
+
+    proxy.hold_replies();
+    let (result, _reader) = tokio::join!(call, displace);
+    result
+}
+
+/// Returns a client behind the proxy, once its scripts are in the server's cache.
+async fn client_behind(proxy: &Proxy, dialect: &str) -> Client {
+    let builder = Client::builder(proxy.url()).request_timeout(secs(20)).dialect(dialect);
+    let client = builder.build().unwrap();
+
+    let guard = client.mutex("n").lock().await.unwrap();
+    guard.refresh(SHORT).await.unwrap();
+    assert_eq!(guard.release().await, Released::Held);
+    client
+}
+
+#[tokio::test]
+async fn refresh_reports_that_a_reader_took_the_lock_of_a_writer() {
+    for dialect in ["redisson-rw", "symfony"] {
+        let server = RedisServer::builder().clock().start();
+        let proxy = Proxy::start(&server);
+        let client = client_behind(&proxy, dialect).await;
+        let writer = client.mutex("n").ttl(LONG).lock().await.unwrap();
+
+        let result = lose_before_shortening(&server, &proxy, dialect, writer.refresh(SHORT)).await;
+
+        assert_eq!(reason(result), Some(LossReason::Taken), "{dialect}");
+    }
+}
+
+#[tokio::test]
+async fn release_during_min_hold_reports_that_a_reader_took_the_lock_of_a_writer() {
+    for dialect in ["redisson-rw", "symfony"] {
+        let server = RedisServer::builder().clock().start();
+        let proxy = Proxy::start(&server);
+        let client = client_behind(&proxy, dialect).await;
+        let lock = client.rwlock("n").ttl(LONG).min_hold(SHORT);
+        let writer = lock.write().await.unwrap();
+
+        let released = lose_before_shortening(&server, &proxy, dialect, writer.release()).await;
+
+        assert_eq!(released, Released::Taken, "{dialect}");
+    }
+}
+
+#[tokio::test]
+async fn release_during_min_hold_reports_that_a_reader_expired_beside_another() {
+    for dialect in ["redisson-rw", "symfony"] {
+        let server = RedisServer::builder().clock().start();
+        let proxy = Proxy::start(&server);
+        let client = client_behind(&proxy, dialect).await;
+        let lock = client.rwlock("n").ttl(LONG).min_hold(SHORT);
+        let reader = lock.read().await.unwrap();
+
+        let released = lose_before_shortening(&server, &proxy, dialect, reader.release()).await;
+
+        assert_eq!(released, Released::Expired, "{dialect}");
     }
 }

@@ -212,6 +212,8 @@ async fn shorten(
         let key = executor.key(name);
         call.arg(&channel(&key)).arg(&suffixed(&key, ""));
     }
+    call.arg(tagged::reader_argument(request.mode.as_ref()));
+
     driver::shorten(executor, call, request, by).await
 }
 

@@ -3,7 +3,8 @@
 --
 -- KEYS  the names, in order, none twice; then the key of a reader's lease for each
 -- ARGV  1 how many names, 2 the token's own field, 3 ttl_ms, 4 how to tell (free.lua), then for
---       each name its channel and what the keys of readers' leases begin with
+--       each name its channel and what the keys of readers' leases begin with, then 1 if the
+--       token may be a reader
 --
 -- Reply: the most time left in ms, or why it is not held (held.lua; nothing changed)
 --
@@ -11,7 +12,7 @@
 -- hash lasts as long as they do.
 
 local count, own, ttl = tonumber(ARGV[1]), ARGV[2], tonumber(ARGV[3])
-local how = how_held(1, count, own, true)
+local how = how_held(1, count, own, ARGV[5 + 2 * count] == '1')
 if how ~= 'w' and how ~= 'r' then
   return how
 end
