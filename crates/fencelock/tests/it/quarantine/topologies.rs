@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock_testkit::{Persistence, RedisCluster, Replicated};
+use fencelock_testkit::{Persistence, RedisCluster, RedisServerBuilder, Replicated};
 
 use super::{assert_quarantined, connected, crash, try_after_restart};
 use crate::support::{secs, tolerant_builder, until_async, within};
@@ -44,10 +44,10 @@ async fn promoted_replica_that_was_already_running_is_not_delayed_needs_extended
 #[tokio::test]
 #[ignore = "slow"]
 async fn replica_that_restarts_just_after_the_first_contact_is_quarantined_needs_extended() {
-    let service = Replicated::start(1);
+    let service = Replicated::start_with(1, 3, true, RedisServerBuilder::clock);
     let primary = service.primary();
     let replica = service.replicas()[0];
-    tokio::time::sleep(ESTABLISHED).await;
+    primary.clock().advance(ESTABLISHED);
     let client = connected(service.url()).await;
 
     crash(replica);
@@ -80,10 +80,10 @@ async fn only_the_restarted_node_of_a_cluster_is_quarantined_needs_extended() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn restarted_node_that_the_client_has_not_used_is_quarantined_needs_extended() {
-    let cluster = RedisCluster::builder().replicas(0).start();
+    let cluster = RedisCluster::builder().replicas(0).clock().start();
     let server_of = |name: &str| &cluster.servers()[cluster.primary(cluster.slot(name.as_bytes()))];
     let url = format!("redis+cluster://{}/", server_of("{c}").addr());
-    tokio::time::sleep(ESTABLISHED).await;
+    cluster.advance(ESTABLISHED);
     let client = tolerant_builder(&url).build().unwrap();
     let _ = within(client.mutex("{c}").lock()).await.unwrap().release().await;
 
@@ -95,7 +95,7 @@ async fn restarted_node_that_the_client_has_not_used_is_quarantined_needs_extend
     let _ = within(client.mutex("{a}").wait(secs(10)).lock()).await.unwrap();
 
     // The uptime must show that the restart precedes this client.
-    tokio::time::sleep(secs(1)).await;
+    cluster.advance(secs(2));
     let new_client = tolerant_builder(&url).build().unwrap();
     let _ = within(new_client.mutex("{b}").wait(secs(10)).lock()).await.unwrap();
 }
