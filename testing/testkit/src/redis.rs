@@ -328,6 +328,25 @@ impl RedisServer {
         });
     }
 
+    /// Waits until `replicas` replicas confirm writes, so that a grant need not wait for their first
+    /// sync. Redis lists a replica as online for up to a second before that.
+    ///
+    /// # Panics
+    ///
+    /// Panics if that takes more than a minute.
+    pub fn await_online_replicas(&self, replicas: usize) {
+        let mut connection = self.connect();
+        eventually(Duration::from_secs(60), "the replicas confirm a write", || {
+            // This write has no key, so it works on a cluster too.
+            redis::cmd("FUNCTION").arg("FLUSH").exec(&mut connection).expect("the server writes");
+            let confirmed = redis::cmd("WAIT").arg(replicas).arg(200).query(&mut connection);
+
+            // A replica that has acknowledged no write yet looks like one that is loading.
+            let is_loading = self.replication_info().contains(",offset=0,");
+            confirmed == Ok(replicas) && !is_loading
+        });
+    }
+
     /// Returns the text of `INFO replication`, which is empty if the server does not reply.
     fn replication_info(&self) -> String {
         let reply = self.try_cli(&["INFO", "replication"]);

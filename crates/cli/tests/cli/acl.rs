@@ -124,8 +124,6 @@ fn documented_rules_suffice_beside_a_replica_and_missing_ones_are_named_needs_ex
         let user = format!("on >p {}", documented(keys).join(" "));
         let servers = Replicated::start_with(1, 0, false, |it| it.acl_user("app", &user));
         let primary = servers.primary();
-        primary.cli(&["PUBLISH", "first", "write"]);
-        primary.await_replication(1);
 
         for ended in every_command(primary, dialect, "0") {
             assert_eq!(ended.code, 0, "{dialect}: {ended:?}");

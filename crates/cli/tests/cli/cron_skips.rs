@@ -54,8 +54,6 @@ async fn one_host_runs_the_job_after_interrupted_work() {
 #[test]
 fn one_host_runs_the_job_beside_a_stalled_replica() {
     let servers = Replicated::without_sentinels(1);
-    servers.primary().cli(&["SET", "first", "write"]);
-    servers.primary().await_replication(1);
     let fixture = Fixture::at(&format!("{}?{PATIENT}", servers.primary().url()));
     let replica = servers.replicas()[0];
     replica.freeze();

@@ -7,17 +7,9 @@ use fencelock_testkit::{Proxy, Replicated, eventually};
 
 use crate::support::{Fixture, LIMIT, PATIENT, finish};
 
-/// Starts a primary whose replica is online.
-fn pair() -> Replicated {
-    let servers = Replicated::without_sentinels(1);
-    servers.primary().cli(&["SET", "first", "write"]);
-    servers.primary().await_replication(1);
-    servers
-}
-
 #[test]
 fn call_that_may_not_wait_reports_a_silent_replica_as_unavailable() {
-    let servers = pair();
+    let servers = Replicated::without_sentinels(1);
     servers.replicas()[0].freeze();
     let fixture = Fixture::at(&format!("{}?{PATIENT}", servers.primary().url()));
 
@@ -30,7 +22,7 @@ fn call_that_may_not_wait_reports_a_silent_replica_as_unavailable() {
 
 #[test]
 fn run_and_elect_outlast_a_pause_of_the_replica() {
-    let servers = pair();
+    let servers = Replicated::without_sentinels(1);
     let replica = servers.replicas()[0];
     replica.freeze();
     let fixture = Fixture::at(&servers.primary().url());
@@ -52,7 +44,7 @@ fn run_and_elect_outlast_a_pause_of_the_replica() {
 
 #[test]
 fn new_cron_job_gets_its_lock_on_a_distant_primary() {
-    let servers = pair();
+    let servers = Replicated::without_sentinels(1);
     let proxy = Proxy::start(servers.primary());
     proxy.delay_requests(Duration::from_millis(150));
     proxy.delay_replies(Duration::from_millis(150));
@@ -69,7 +61,7 @@ fn new_cron_job_gets_its_lock_on_a_distant_primary() {
 
 #[test]
 fn new_cron_job_gets_its_lock_on_a_distant_primary_with_a_required_replica() {
-    let servers = pair();
+    let servers = Replicated::without_sentinels(1);
     let proxy = Proxy::start(servers.primary());
     proxy.delay_requests(Duration::from_millis(200));
     proxy.delay_replies(Duration::from_millis(200));
@@ -82,7 +74,7 @@ fn new_cron_job_gets_its_lock_on_a_distant_primary_with_a_required_replica() {
 
 #[test]
 fn run_keeps_its_wait_limit_if_the_replica_falls_silent_after_the_hand_off() {
-    let servers = pair();
+    let servers = Replicated::without_sentinels(1);
     let replica = servers.replicas()[0];
     let proxy = Proxy::start(servers.primary());
     let holder = Fixture::at(&format!("{}?replicas=0", servers.primary().url()));

@@ -103,6 +103,9 @@ impl RedisClusterBuilder {
             cluster.advance(WRITABLE_AFTER);
         }
         cluster.wait_until_agreed();
+        if self.replicas > 0 {
+            cluster.servers[0].await_online_replicas(self.replicas);
+        }
         cluster
     }
 }

@@ -103,6 +103,9 @@ impl Replicated {
             }
         }
         service.settle();
+        if replicas > 0 {
+            service.primary().await_online_replicas(replicas);
+        }
         service
     }
 

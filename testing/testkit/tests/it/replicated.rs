@@ -4,6 +4,16 @@ use fencelock_testkit::{Replicated, eventually};
 use std::time::Duration;
 
 #[test]
+fn replica_has_confirmed_a_write_when_the_service_has_started() {
+    let service = Replicated::without_sentinels(1);
+
+    let info = format!("{:?}", service.primary().cli(&["INFO", "replication"]));
+
+    assert!(info.contains("state=online"), "{info}");
+    assert!(!info.contains(",offset=0,"), "{info}");
+}
+
+#[test]
 fn killed_primary_is_replaced_and_rejoins() {
     let service = Replicated::start(2);
     let old = service.primary().port();

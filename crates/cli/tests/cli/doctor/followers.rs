@@ -14,10 +14,7 @@ const MASKED: &str = "masks its replica";
 
 /// Starts a primary with one nearby replica, which is online.
 fn pair(sentinels: usize) -> Replicated {
-    let service = Replicated::start_with(1, sentinels, true, |it| it.config("appendonly", "yes"));
-    redis(service.primary(), "SET first write");
-    service.primary().await_replication(1);
-    service
+    Replicated::start_with(1, sentinels, true, |it| it.config("appendonly", "yes"))
 }
 
 /// Starts a replica that is 80 ms away from `primary`, and returns it with its link.

@@ -36,8 +36,6 @@ fn settings_that_undermine_a_sentinel_failover_are_found_and_fixed() {
 fn default_url_is_sound_unless_grants_cannot_wait_for_the_replica() {
     let service = service(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
-    redis(primary, "SET first write");
-    primary.await_replication(1);
     let fixture = at(&service.url());
     let report = fixture.run(["doctor"]).stdout;
     assert!(report.contains("every online replica (1 now)"), "{report}");
@@ -58,8 +56,6 @@ fn default_url_is_sound_unless_grants_cannot_wait_for_the_replica() {
 fn silent_replica_warns_beside_another_and_fails_alone() {
     let service = Replicated::without_sentinels(2);
     let [primary, first, second] = service.servers() else { panic!("three servers") };
-    redis(primary, "SET first write");
-    primary.await_replication(2);
     let fixture = at(&primary.url());
 
     first.freeze();

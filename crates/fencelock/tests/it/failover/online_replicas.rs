@@ -35,7 +35,7 @@ impl Replica {
         let address = format!("127.0.0.1 {}", link.port());
         let server = RedisServer::builder().config("replicaof", &address).start();
 
-        await_online(primary, count);
+        primary.await_online_replicas(count);
         Self { server, link }
     }
 
@@ -46,20 +46,6 @@ impl Replica {
     fn has_same(&self, primary: &RedisServer, key: &str) -> bool {
         self.server.cli(&["DUMP", key]) == primary.cli(&["DUMP", key])
     }
-}
-
-fn await_online(primary: &RedisServer, count: usize) {
-    let mut connection = primary.connect();
-    eventually(LONG_TIMEOUT, "the replicas confirm a write", || {
-        // This write has no key, so it works on a cluster too.
-        redis::cmd("FUNCTION").arg("FLUSH").exec(&mut connection).unwrap();
-        let confirmed = redis::cmd("WAIT").arg(count).arg(200).query(&mut connection);
-
-        // A replica that has acknowledged no write yet looks like one that is loading.
-        let is_loading =
-            format!("{:?}", primary.cli(&["INFO", "replication"])).contains(",offset=0,");
-        confirmed == Ok(count) && !is_loading
-    });
 }
 
 fn primary_builder() -> RedisServerBuilder {
@@ -485,8 +471,7 @@ fn name_on(cluster: &RedisCluster, index: usize) -> String {
 async fn cluster_waits_for_the_replicas_of_the_granting_node() {
     let cluster = RedisCluster::builder().replicas(1).node_timeout(secs(60));
     let cluster = cluster.config("repl-diskless-sync-delay", "0").start();
-    let [primary, .., replica] = cluster.servers() else { panic!("several servers") };
-    await_online(primary, 1);
+    let [.., replica] = cluster.servers() else { panic!("several servers") };
     let (replicated, lone) = (name_on(&cluster, 0), name_on(&cluster, 1));
     let client = impatient(cluster.url()).build().unwrap();
     until_connected(&client).await;

@@ -111,8 +111,6 @@ async fn one_of_three_hosts_runs_the_job_after_interrupted_work_needs_pgbouncer(
 async fn one_of_three_hosts_runs_the_job_beside_a_stalled_replica() {
     for min_hold in [Duration::ZERO, MIN_HOLD] {
         let servers = Replicated::without_sentinels(1);
-        servers.primary().cli(&["SET", "first", "write"]);
-        servers.primary().await_replication(1);
         let hosts = [(); 3].map(|()| tolerant_builder(servers.primary().url()).build().unwrap());
         let job = Job::default();
 
@@ -131,8 +129,6 @@ async fn one_of_three_hosts_runs_the_job_beside_a_stalled_replica() {
 #[tokio::test]
 async fn min_hold_outlasts_a_stall_that_exceeds_the_connect_timeout() {
     let servers = Replicated::without_sentinels(1);
-    servers.primary().cli(&["SET", "first", "write"]);
-    servers.primary().await_replication(1);
     let host = tolerant_builder(servers.primary().url()).connect_timeout(secs(1)).build().unwrap();
     let replica = servers.replicas()[0];
     replica.freeze();

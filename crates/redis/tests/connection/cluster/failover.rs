@@ -15,7 +15,7 @@ use crate::support::{
 /// How long a failover may take on an overloaded machine.
 const FAILOVER_WITHIN: Duration = Duration::from_secs(60);
 
-/// Promotes the replica of `old` once it has all data.
+/// Promotes the replica of `old` once it has all data, and waits until `old` follows it.
 fn fail_over(cluster: &RedisCluster, old: &RedisServer) {
     let role = |server: &RedisServer| format!("{:?}", server.cli(&["ROLE"]));
     let is_its = |server: &&RedisServer| {
@@ -28,6 +28,7 @@ fn fail_over(cluster: &RedisCluster, old: &RedisServer) {
     old.await_replication(1);
     replica.cli(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
     eventually(FAILOVER_WITHIN, "the replica is the primary", is_primary);
+    replica.await_online_replicas(1);
 }
 
 /// The primary becomes a replica while the store may not fetch a new slot map. The replica's
@@ -35,15 +36,12 @@ fn fail_over(cluster: &RedisCluster, old: &RedisServer) {
 #[tokio::test]
 async fn redirection_from_a_replica_is_followed() {
     let cluster = RedisCluster::builder().replicas(1).start();
-    // A server that has just become a replica can be slow to confirm the next dialect's grant.
-    let url = format!("{}?acknowledge_within=5s", cluster.url());
-
     for dialect in DIALECTS {
         // Choose a name on the primary that has a replica.
         let is_there = |at: &&String| cluster.slot(&key_of(dialect, &name(at))) < 5_000;
         let all = names_on_all_primaries();
         let at = all.iter().find(is_there).expect("a name of the first primary");
-        let store = store_at(&url, dialect);
+        let store = store_at(&cluster.url(), dialect);
         let mine = token();
         let _ = take(&store, at, mine).await;
         for server in cluster.servers() {
