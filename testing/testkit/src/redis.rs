@@ -331,9 +331,11 @@ impl RedisServer {
     /// Waits until `replicas` replicas confirm writes, so that a grant need not wait for their first
     /// sync. Redis lists a replica as online for up to a second before that.
     ///
+    /// The write is `FUNCTION FLUSH`, which deletes the server's functions.
+    ///
     /// # Panics
     ///
-    /// Panics if that takes more than a minute.
+    /// Panics if the server refuses the write, or the wait takes more than a minute.
     pub fn await_online_replicas(&self, replicas: usize) {
         let mut connection = self.connect();
         eventually(Duration::from_secs(60), "the replicas confirm a write", || {

@@ -85,6 +85,12 @@ impl Replicated {
         let port = primary.port().to_string();
         let replica = |_| server().config("replicaof", &format!("127.0.0.1 {port}")).start();
         let mut servers: Vec<RedisServer> = (0..replicas).map(replica).collect();
+
+        // No Sentinel runs yet, so the primary cannot change during this wait.
+        if replicas > 0 {
+            primary.await_online_replicas(replicas);
+        }
+
         servers.insert(0, primary);
         let sentinel = |number: usize| {
             let watch = |what: &str, value: &str| format!("{what} {SERVICE} {value}");
@@ -103,9 +109,6 @@ impl Replicated {
             }
         }
         service.settle();
-        if replicas > 0 {
-            service.primary().await_online_replicas(replicas);
-        }
         service
     }
 

@@ -124,6 +124,28 @@ fn masked_replica_is_online_despite_its_offset() {
 }
 
 #[test]
+fn replica_at_offset_zero_is_online_only_until_the_primary_writes() {
+    for (info, expected) in [
+        (
+            "master_repl_offset:0 connected_slaves:1 slave0:ip=a,port=1,state=online,offset=0,lag=0",
+            "ok",
+        ),
+        (
+            "master_repl_offset:9 connected_slaves:1 slave0:ip=a,port=1,state=online,offset=0,lag=0",
+            "fail",
+        ),
+    ] {
+        let server = stand_in(info, &[]);
+        let url = format!("{}?replicas=1", server.url());
+
+        let checks = at(&url).run(["doctor", "--json", "--dialect", "redisson-latch"]).objects();
+
+        let check = checks.iter().find(|it| it["check"] == "acknowledgement").unwrap();
+        assert_eq!(check["status"], expected, "{checks:?}");
+    }
+}
+
+#[test]
 fn hidden_eviction_policy_names_the_cost_to_a_cache() {
     let server = stand_in("evicted_keys:7", &[]);
 

@@ -392,8 +392,12 @@ async fn primary_grants_alone_if_it_lacks_wait_or_denies_info() {
     let primary = primary_builder().config("rename-command", "WAIT \"\"").start();
     let replica = primary_builder().config("replicaof", &format!("127.0.0.1 {}", primary.port()));
     let replica = replica.start();
-    primary.cli(&["SET", "first", "write"]);
-    primary.await_replication(1);
+    // `await_online_replicas` would need the missing command.
+    eventually(LONG_TIMEOUT, "the replica has confirmed a write", || {
+        primary.cli(&["SET", "first", "write"]);
+        let info = format!("{:?}", primary.cli(&["INFO", "replication"]));
+        info.contains("state=online") && !info.contains(",offset=0,")
+    });
     replica.freeze();
 
     let without_wait = client(primary.url());

@@ -1,7 +1,7 @@
 //! A short wait allows for a grant that queues behind another caller's acknowledgement.
 
 use fencelock::Client;
-use fencelock_testkit::{Proxy, RedisServer, eventually};
+use fencelock_testkit::{Proxy, RedisServer};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -22,10 +22,7 @@ impl Node {
         let replica = RedisServer::start();
         replica.cli(&["REPLICAOF", host, port]);
 
-        primary.cli(&["SET", "ready", "1"]);
-        eventually(LONG_TIMEOUT, "the replica follows", || {
-            replica.try_cli(&["GET", "ready"]).is_ok_and(|it| it == primary.cli(&["GET", "ready"]))
-        });
+        primary.await_online_replicas(1);
         Self { primary, link, _replica: replica }
     }
 
