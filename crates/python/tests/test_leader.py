@@ -188,7 +188,7 @@ def test_standby_logs_no_warning_for_waiting(
                 locks.lock("control", wait=0.5).acquire()
         standby.result(LIMIT)
 
-    assert "still waiting" in caplog.text
+    eventually(lambda: "still waiting" in caplog.text)
     assert name not in caplog.text
 
 

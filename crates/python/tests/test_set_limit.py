@@ -7,6 +7,7 @@ import pytest
 import fencelock
 from fencelock import Client, LimitChange
 from servers import STORES
+from support import eventually
 
 pytestmark = pytest.mark.parametrize("url", STORES, indirect=True)
 
@@ -25,7 +26,11 @@ def test_higher_limit_warns_once_and_needs_set_limit(
     larger = other.semaphore(name, 3, wait=0)
     with locks.semaphore(name, 2), larger:
         assert larger.try_acquire() is None
-        assert caplog.text.count(f"`{name}` keeps its stored limit of 2") == 1
+
+        # The package's own thread may be the one that logs it.
+        warning = f"`{name}` keeps its stored limit of 2"
+        eventually(lambda: warning in caplog.text)
+        assert caplog.text.count(warning) == 1
 
         assert other.set_limit(name, 3) == LimitChange(before=2, used=2)
 

@@ -94,8 +94,11 @@ def test_quorum_keeps_min_hold_up_to_its_maximum_ttl(
         kept = pytest.approx(min(min_hold, max_ttl), abs=LIMIT)
         eventually(lambda: locks.inspect(name).remaining == kept)
 
-    has_warned = "min_hold exceeds the store's maximum TTL" in caplog.text
-    assert has_warned == (min_hold > max_ttl)
+    warning = "min_hold exceeds the store's maximum TTL"
+    if min_hold > max_ttl:
+        eventually(lambda: warning in caplog.text)
+    else:
+        assert warning not in caplog.text
 
 
 def dialects() -> list[str]:
