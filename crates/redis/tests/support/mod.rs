@@ -20,6 +20,10 @@ use fencelock_testkit::RedisServer;
 /// The native and plain dialects.
 pub(crate) const DIALECTS: [Dialect; 2] = [Dialect::Native, Dialect::Plain];
 
+/// A URL parameter for a Cluster with TLS. A seed otherwise has half a second to supply the slot
+/// map, which a busy machine can spend on the handshake. Unlike a client, a store does not retry.
+pub(crate) const PATIENT: &str = "request_timeout=20s";
+
 /// Returns a store for a URL.
 pub(crate) fn store_at(url: &str, dialect: Dialect) -> RedisStore {
     builder(url).dialect(dialect).build().expect("the settings are valid")

@@ -8,8 +8,8 @@ use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{Authority, FakeServer, RedisServer, Reply, eventually};
 
 use crate::support::{
-    acquire, error_chain, every_mode, granted, name, names, query, release, renew, soon, store_at,
-    take, token, ttl,
+    PATIENT, acquire, error_chain, every_mode, granted, name, names, query, release, renew, soon,
+    store_at, take, token, ttl,
 };
 
 fn assign_all_slots(server: &RedisServer) {
@@ -65,7 +65,8 @@ async fn node_may_present_the_seed_name_or_an_announced_name_but_no_other() {
     assign_all_slots(&seed);
     assign_all_slots(&node);
     let url = seed.tls_url().replace("rediss", "rediss+cluster");
-    let store = || store_at(&format!("{url}?ca={}", authority.file().display()), Dialect::Native);
+    let url = format!("{url}?ca={}&{PATIENT}", authority.file().display());
+    let store = || store_at(&url, Dialect::Native);
     let _ = take(&store(), "seed", token()).await;
 
     // Make the seed direct clients to the other node.

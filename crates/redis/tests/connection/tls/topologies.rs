@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::{error_chain, release, renew, soon, store_at, take, token};
+use crate::support::{PATIENT, error_chain, release, renew, soon, store_at, take, token};
 use fencelock_core::Released;
 use fencelock_redis::Dialect;
 use fencelock_store::{Store, StoreErrorKind};
@@ -12,10 +12,10 @@ use fencelock_testkit::{Authority, Certificate, RedisServer, eventually};
 /// Generous, because an overloaded machine needs seconds.
 const AGREED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Returns the URL query that names the certificate files.
+/// Returns the URL query that names the certificate files, and allows for a slow handshake.
 fn tls_query(authority: &Authority, certificate: &Certificate) -> String {
     let (ca, cert, key) = (authority.file(), &certificate.certificate, &certificate.key);
-    format!("ca={}&cert={}&key={}", ca.display(), cert.display(), key.display())
+    format!("ca={}&cert={}&key={}&{PATIENT}", ca.display(), cert.display(), key.display())
 }
 
 /// Runs a lock's lifecycle over TLS, and checks that another authority's certificate is rejected.
