@@ -164,6 +164,9 @@ impl ClientBuilder {
     /// doubles the timeout after each request without a reply. Both stop at five times this value.
     /// The reply to an automatic renewal counts for as long as its lease is valid, and
     /// [`Guard::renew`](crate::Guard::renew) has its own limit.
+    ///
+    /// For a distant Redis Cluster, set `request_timeout` in the URL, because this method does not
+    /// extend the time for fetching the slot map.
     pub fn request_timeout(mut self, request_timeout: Duration) -> Self {
         self.settings.request_timeout = request_timeout;
         self.has_request_timeout = true;
