@@ -12,10 +12,10 @@ use std::{
 };
 
 use fencelock::{
-    Client,
+    Client, Error,
     registry::{Registry, RegistrySettings},
     store::BoxFuture,
-    testing::TestStore,
+    testing::{Fault, FaultyStore, MemoryStore, Operation, TestStore},
 };
 use futures_util::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep, timeout};
@@ -192,6 +192,48 @@ async fn waiter_of_either_client_gets_the_lock_when_the_second_ends() {
         assert!(guard.unwrap().is_valid());
         assert_about(waited, WORK + secs(1), &format!("same client: {is_same_client}"));
     }
+}
+
+/// Checks that `call`, which must wait outside the queue for cancelled work, then still has time to
+/// wait for a slow release of its own client.
+async fn check_second_attempt(call: impl AsyncFnOnce(&Client) -> Result<(), Error>) {
+    let faulty = FaultyStore::new(MemoryStore::new());
+    let locks = Client::with_store(Arc::new(faulty.clone()));
+    locks.connect_now().await.unwrap();
+
+    let other = Client::with_store(Arc::new(faulty.inner().clone()));
+    timeout(WORK, other.mutex(NAME).run(hang)).await.expect_err("the work is cancelled");
+    sleep(millis(10)).await;
+
+    // This task holds the lock between the end of that hold and the call's second attempt.
+    let earlier_task = async {
+        sleep(millis(1_040)).await;
+        let guard = locks.mutex(NAME).try_lock().await.unwrap();
+        faulty.inject(Operation::Release, Fault::HoldRequest);
+        drop(guard);
+
+        sleep(millis(200)).await;
+        faulty.resume();
+    };
+    let ((result, took), ()) = tokio::join!(timed(call(&locks)), earlier_task);
+
+    result.unwrap();
+    assert_about(took, millis(1_240), "the call follows the release");
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_attempt_for_several_names_has_its_own_timeout() {
+    check_second_attempt(async |locks| locks.mutexes([NAME, "other"]).try_lock().await.map(drop))
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_attempt_for_a_composite_lock_has_its_own_timeout() {
+    check_second_attempt(async |locks| {
+        let composite = locks.all_of([locks.mutex(NAME).into(), locks.mutex("other").into()]);
+        composite.try_lock().await.map(drop)
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
