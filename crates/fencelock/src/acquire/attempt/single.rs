@@ -12,6 +12,7 @@ use crate::{
 pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
     let WaitState { context, plan, .. } = *wait;
     context.keeper.start()?;
+    wait.deadline.reset_attempt();
 
     let mut pending = PendingAcquire::new(context, plan);
     if let Err(error) = pending.admit(wait, false).await {

@@ -41,18 +41,14 @@ const LONGEST_SILENCE: Duration = Duration::from_secs(20);
 /// Makes one attempt, and repeats it if the caller's own delay or a silent replica spoiled it.
 pub(in crate::acquire) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
     let mut result = attempt(wait).await?;
-    if matches!(result, AttemptResult::Failed(_)) {
-        let is_owed_another = wait.deadline.end_attempt();
-        if is_owed_another {
-            result = Box::pin(attempt(wait)).await?;
-        }
+    if matches!(result, AttemptResult::Failed(_)) && wait.deadline.is_owed_another_attempt() {
+        result = Box::pin(attempt(wait)).await?;
     }
 
     while let AttemptResult::Failed(error) = &result
         && is_replica_silent(error)
         && let Some(at) = next_attempt_for_replica(wait)
     {
-        wait.deadline.end_attempt();
         wait.context.clock.sleep_until(at).await;
 
         wait.trace.count_request();

@@ -112,8 +112,6 @@ async fn lock_by(
 ) -> Result<Option<Guard>, Error> {
     // Another of its names may have a working holder, so nobody may skip on account of this call.
     if wait.plan.names().len() > 1 || wait.options.is_part {
-        // The next attempt must not inherit the last one's timeout, which the sleep can outlast.
-        wait.deadline.end_attempt();
         wait.context.clock.sleep_until(limit).await;
         return Ok(None);
     }
