@@ -12,7 +12,7 @@ use std::{
 };
 
 use fencelock::{
-    Client, Error,
+    Client, Error, ErrorKind,
     registry::{Registry, RegistrySettings},
     store::BoxFuture,
     testing::{Fault, FaultyStore, MemoryStore, Operation, TestStore},
@@ -194,9 +194,12 @@ async fn waiter_of_either_client_gets_the_lock_when_the_second_ends() {
     }
 }
 
-/// Checks that `call`, which must wait outside the queue for cancelled work, then still has time to
-/// wait for a slow release of its own client.
-async fn check_second_attempt(call: impl AsyncFnOnce(&Client) -> Result<(), Error>) {
+/// Times a `call` that waits outside the queue for cancelled work. Its second attempt meets a release
+/// of its own client, which stalls for `stall`.
+async fn behind_own_release(
+    stall: Duration,
+    call: impl AsyncFnOnce(&Client) -> Result<(), Error>,
+) -> (Result<(), Error>, Duration) {
     let faulty = FaultyStore::new(MemoryStore::new());
     let locks = Client::with_store(Arc::new(faulty.clone()));
     locks.connect_now().await.unwrap();
@@ -209,13 +212,28 @@ async fn check_second_attempt(call: impl AsyncFnOnce(&Client) -> Result<(), Erro
     let earlier_task = async {
         sleep(millis(1_040)).await;
         let guard = locks.mutex(NAME).try_lock().await.unwrap();
-        faulty.inject(Operation::Release, Fault::HoldRequest);
+
+        // The client repeats a release that times out.
+        for _ in 0..5 {
+            faulty.inject(Operation::Release, Fault::HoldRequest);
+        }
         drop(guard);
 
-        sleep(millis(200)).await;
+        sleep(stall).await;
         faulty.resume();
     };
-    let ((result, took), ()) = tokio::join!(timed(call(&locks)), earlier_task);
+
+    let (outcome, ()) = tokio::join!(timed(call(&locks)), earlier_task);
+    outcome
+}
+
+async fn try_several_names(locks: &Client) -> Result<(), Error> {
+    locks.mutexes([NAME, "other"]).try_lock().await.map(drop)
+}
+
+/// Checks that the second attempt of `call` has time to wait for a slow release.
+async fn check_second_attempt(call: impl AsyncFnOnce(&Client) -> Result<(), Error>) {
+    let (result, took) = behind_own_release(millis(200), call).await;
 
     result.unwrap();
     assert_about(took, millis(1_240), "the call follows the release");
@@ -223,8 +241,15 @@ async fn check_second_attempt(call: impl AsyncFnOnce(&Client) -> Result<(), Erro
 
 #[tokio::test(start_paused = true)]
 async fn second_attempt_for_several_names_has_its_own_timeout() {
-    check_second_attempt(async |locks| locks.mutexes([NAME, "other"]).try_lock().await.map(drop))
-        .await;
+    check_second_attempt(try_several_names).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_attempt_waits_for_a_hung_release_for_only_one_request_timeout() {
+    let (result, took) = behind_own_release(secs(10), try_several_names).await;
+
+    assert_eq!(result.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert!(took > secs(2) && took < millis(2_150), "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]
