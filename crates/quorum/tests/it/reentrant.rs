@@ -89,6 +89,44 @@ async fn concurrent_first_holds_choose_the_same_fencing_token() {
 }
 
 #[tokio::test]
+async fn next_owner_exceeds_both_tokens_of_holds_that_reached_different_nodes() {
+    for down in 0..3 {
+        let fixture = diverged_nodes().await;
+        let delay_next_write = |nodes: &[usize]| {
+            for &node in nodes {
+                fixture.nodes[node].inject(Operation::RaiseFence, Fault::HoldRequest);
+            }
+        };
+
+        // A rival's partial grant keeps the first hold from the node with the highest token.
+        let rival = rt::fresh_token();
+        fixture.occupy(2, rival).await;
+        delay_next_write(&[0, 1]);
+        let mut first = Box::pin(enter(&fixture, "a"));
+        assert!(poll_times(&mut first, 20).await.is_none());
+
+        let _ = fixture.release(rival).await.expect("a reply");
+        delay_next_write(&[0, 1, 2]);
+        let mut second = Box::pin(enter(&fixture, "a"));
+        assert!(poll_times(&mut second, 20).await.is_none());
+
+        fixture.nodes.iter().for_each(|node| node.resume());
+        let (first_hold, first_token) = first.await.expect("a grant");
+        let (second_hold, second_token) = second.await.expect("a grant");
+        assert!(first_token < second_token);
+
+        for hold in [first_hold, second_hold] {
+            assert_eq!(fixture.release(hold).await.expect("a reply"), Released::Held);
+        }
+
+        fixture.break_nodes([down], &DOWN);
+
+        let (_, next_token) = enter(&fixture, "b").await.expect("a grant");
+        assert!(next_token > second_token, "node {down} is down");
+    }
+}
+
+#[tokio::test]
 async fn renewals_restore_every_hold_on_a_node_that_lost_them() {
     let fixture = diverged_nodes().await;
     let (outer, fence) = enter(&fixture, "a").await.expect("a grant");
