@@ -29,8 +29,8 @@
 //! - A client quarantines a node when it sees another server process at that address. Clients that
 //!   start after the change cannot see it.
 //! - A step of a node's clock is logged, but ends no lease.
-//! - Slow nodes can give one owner's re-entrant holds different fencing tokens, so fence with the
-//!   outermost hold's.
+//! - One owner's re-entrant holds can get different fencing tokens if a node is slow, or receives
+//!   competing requests in another order. Fence with the outermost hold's token.
 //! - If a majority returns to an older snapshot, a ticket that was already adopted works again. If
 //!   one node's clock is far ahead, an adoption can fail and free the lock.
 //! - If the nodes accept no new connection, a long-lived client can misreport a busy lock as its

@@ -32,7 +32,8 @@ use crate::{
 ///
 /// At a fenced resource, perform the [first operation](crate::fenced#the-rule) in the outermost
 /// hold, and pass that hold's token to the inner work. If the outer hold was lost, an inner one gets
-/// a new token, whose writes could overwrite those of the owner that came in between.
+/// a new token, whose writes could overwrite those of the owner that came in between. On a quorum,
+/// slow nodes can also give two valid holds different tokens.
 ///
 /// # Examples
 ///
