@@ -113,7 +113,7 @@ async fn next_owner_exceeds_both_tokens_of_holds_that_reached_different_nodes() 
         fixture.nodes.iter().for_each(|node| node.resume());
         let (first_hold, first_token) = first.await.expect("a grant");
         let (second_hold, second_token) = second.await.expect("a grant");
-        assert!(first_token < second_token);
+        assert!(first_token < second_token, "this test needs two different tokens");
 
         for hold in [first_hold, second_hold] {
             assert_eq!(fixture.release(hold).await.expect("a reply"), Released::Held);
