@@ -27,13 +27,13 @@ use crate::{
 /// heartbeat.
 ///
 /// Each hold has its own lease, but all share *one fencing token*, because the owner counts as a
-/// single writer. Another owner can acquire the lock when the hold count reaches zero. Holds of a
-/// dead process expire with their TTL.
+/// single writer. Only on a quorum can they differ, if its nodes are slow or see requests in
+/// different orders. Another owner can acquire the lock when the hold count reaches zero. Holds of
+/// a dead process expire with their TTL.
 ///
 /// At a fenced resource, perform the [first operation](crate::fenced#the-rule) in the outermost
 /// hold, and pass that hold's token to the inner work. If the outer hold was lost, an inner one gets
-/// a new token, whose writes could overwrite those of the owner that came in between. On a quorum,
-/// slow nodes can also give two valid holds different tokens.
+/// a new token, whose writes could overwrite those of the owner that came in between.
 ///
 /// # Examples
 ///
@@ -221,8 +221,8 @@ impl ReentrantGuard {
         Self { guard }
     }
 
-    /// Returns the fencing token shared by all of the owner's holds, or `None` if the dialect has
-    /// none.
+    /// Returns the fencing token that the owner's holds [share](ReentrantMutex), or `None` if the
+    /// dialect has none.
     ///
     /// The lock gets a new [token](Guard::fencing_token) whenever any owner acquires it from a hold
     /// count of zero.
