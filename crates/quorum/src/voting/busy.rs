@@ -1,5 +1,7 @@
 //! Combines the busy replies of a lost ballot, and judges what they prove about the holder.
 
+use std::time::Duration;
+
 use fencelock_core::{Acquired, Busy, Owner};
 use fencelock_store::StoreError;
 
@@ -15,6 +17,8 @@ use crate::{
 type Votes = [Option<NodeResult<Acquired>>];
 
 /// Returns the holder that most nodes report, and when enough nodes may be free.
+///
+/// If that holder has stopped renewing, the time is the estimate of [`unattended_remaining`].
 pub(crate) fn merge(quorum: &Quorum, votes: &Votes) -> Option<Busy> {
     let identity = |busy: &Busy| (busy.name.clone(), busy.holder.fencing_token);
     let common = most_common(replies(votes).map(identity))?;
@@ -33,9 +37,33 @@ pub(crate) fn merge(quorum: &Quorum, votes: &Votes) -> Option<Busy> {
     let missing = quorum.needed.saturating_sub(count(votes, is_granted));
     shown.holder.remaining = until_expired(remaining, missing);
 
+    if let Some(remaining) = unattended_remaining(quorum, votes, &shown) {
+        shown.holder.unattended = true;
+        shown.holder.remaining = Some(remaining);
+    }
+
     shown.holder.waiting = 0;
     shown.holder.reserved = false;
     Some(shown)
+}
+
+/// Returns the shortest lease of `shown` on the nodes that know that it is no longer renewed.
+///
+/// One node is enough. The others may have missed the holder's last requests, or have been healed,
+/// and those that have yet to reply may agree with it.
+fn unattended_remaining(quorum: &Quorum, votes: &Votes, shown: &Busy) -> Option<Duration> {
+    // Beside another holder, `shown` may be what a finished one has left on a minority.
+    if !replies(votes).all(|busy| is_same_holder(quorum, shown, busy)) {
+        return None;
+    }
+
+    // A node that lacks one of an owner's holds cannot tell whether that one is renewed.
+    let holds = |busy: &Busy| busy.holder.sharing.as_ref().map(|sharing| sharing.holders);
+    let most_holds = replies(votes).map(holds).max()?;
+
+    let unattended =
+        replies(votes).filter(|busy| busy.holder.unattended && holds(busy) == most_holds);
+    unattended.filter_map(|busy| busy.holder.remaining).min()
 }
 
 /// Returns `true` if this client's own abandoned votes could explain the busy replies.

@@ -7,6 +7,7 @@ mod entries;
 mod first_contact;
 mod giving_up;
 mod own_requests;
+mod retry_after_cancel;
 mod sets;
 mod short_waits;
 mod slow_store;

@@ -1,0 +1,213 @@
+//! A try that follows cancelled work does not skip its job, even if the store has missed a request
+//! for the `hold_after_cancel`.
+
+use std::{future::pending, sync::Arc};
+
+use fencelock::{
+    Client, ErrorKind,
+    store::StoreErrorKind,
+    testing::{Fault, Operation},
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::distant::{Node, connected, quorum};
+use crate::support::{millis, secs};
+
+const NAME: &str = "job";
+const OWNER: &str = "owner";
+const DOWN: Fault = Fault::Fail(StoreErrorKind::Unavailable);
+
+/// A hold begins with these requests, in this order.
+const HOLD_REQUESTS: [Operation; 2] = [Operation::Renew, Operation::Shorten];
+
+async fn endless<H>(_held: H) {
+    pending::<()>().await;
+}
+
+/// Cancels `call` during its work, and returns the time.
+async fn cancel(call: impl Future) -> Instant {
+    let result = timeout(millis(100), call).await;
+    assert!(result.is_err(), "the work is cancelled");
+    Instant::now()
+}
+
+fn lose_lock(node: &Node) {
+    let name = NAME.parse().unwrap();
+    node.inner().memory.with_table(|table| table.delete(&name));
+}
+
+async fn assert_runs_after_the_hold(locks: &Client, cancelled: Instant, case: &str) {
+    let attempt = locks.mutex(NAME).try_run(|_| async { cancelled.elapsed() }).await.unwrap();
+
+    let start = attempt.granted().unwrap_or_else(|| panic!("{case}: skipped"));
+    assert!(start >= secs(1) && start < millis(1_300), "{case}: {start:?}");
+}
+
+async fn assert_fails(locks: &Client) {
+    let error = locks.mutex(NAME).try_lock().await.unwrap_err();
+
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
+    assert!(error.to_string().contains("has yet to release an earlier grant"), "{error}");
+}
+
+async fn assert_skips_at_once(locks: &Client) {
+    let start = Instant::now();
+    let error = locks.mutex(NAME).try_lock().await.unwrap_err();
+
+    assert!(error.is_busy(), "{error}");
+    assert!(start.elapsed() < millis(10), "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_fails_until_a_failed_request_for_the_hold_has_been_repeated() {
+    for operation in HOLD_REQUESTS {
+        let (node, locks, _) = connected().await;
+        node.inject(operation, DOWN);
+
+        let cancelled = cancel(locks.mutex(NAME).run(endless)).await;
+        assert_fails(&locks).await;
+
+        sleep(millis(50)).await;
+        assert_runs_after_the_hold(&locks, cancelled, &format!("{operation:?}")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_fails_until_a_quorum_has_begun_the_hold() {
+    for operation in HOLD_REQUESTS {
+        let (nodes, locks, _) = quorum();
+        for node in &nodes {
+            node.inject(operation, DOWN);
+        }
+
+        let cancelled = cancel(locks.mutex(NAME).run(endless)).await;
+        assert_fails(&locks).await;
+
+        sleep(millis(50)).await;
+        assert_runs_after_the_hold(&locks, cancelled, &format!("{operation:?}")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_fails_if_a_quorum_stalls_until_the_hold_has_ended() {
+    let (nodes, locks, _) = quorum();
+    for node in &nodes {
+        node.inject(Operation::Renew, Fault::HoldRequest);
+    }
+
+    cancel(locks.mutex(NAME).run(endless)).await;
+    // The try is still waiting when the stalled requests time out.
+    sleep(millis(500)).await;
+
+    assert_fails(&locks).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_fails_if_the_request_for_one_of_two_nested_holds_fails() {
+    let (node, locks, _) = connected().await;
+    node.inject(Operation::Renew, DOWN);
+    let mutex = locks.reentrant(NAME, OWNER);
+
+    cancel(mutex.run(|_| mutex.run(endless))).await;
+
+    assert_fails(&locks).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_skips_at_once_during_a_min_hold_whose_request_has_failed() {
+    let (node, locks, _) = connected().await;
+    node.inject(Operation::Renew, DOWN);
+
+    cancel(locks.mutex(NAME).min_hold(secs(10)).run(endless)).await;
+
+    assert_skips_at_once(&locks).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_runs_if_the_hold_was_healed_on_a_node() {
+    for node in 0..3 {
+        let (nodes, locks, _) = quorum();
+        let guard = locks.mutex(NAME).lock().await.unwrap();
+        lose_lock(&nodes[node]);
+
+        let cancelled = cancel(guard.run(endless)).await;
+        sleep(millis(10)).await;
+        assert_eq!(nodes[node].calls(Operation::Heal), 1);
+
+        assert_runs_after_the_hold(&locks, cancelled, &format!("node {node}")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_runs_if_a_reentrant_hold_was_healed_without_its_fencing_token() {
+    let (nodes, locks, _) = quorum();
+    let work = async |held| {
+        lose_lock(&nodes[0]);
+        nodes[0].inject(Operation::RaiseFence, DOWN);
+        endless(held).await;
+    };
+
+    let cancelled = cancel(locks.reentrant(NAME, OWNER).run(work)).await;
+    sleep(millis(10)).await;
+    assert_eq!(nodes[0].calls(Operation::Heal), 1);
+    nodes[2].inject(Operation::Acquire, Fault::HoldReply);
+
+    assert_runs_after_the_hold(&locks, cancelled, "a re-entrant hold").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_runs_if_an_early_reply_comes_from_a_node_that_missed_the_hold() {
+    for missed in [&HOLD_REQUESTS[..], &HOLD_REQUESTS[1..]] {
+        let (nodes, locks, _) = quorum();
+        for &operation in missed {
+            nodes[0].inject(operation, DOWN);
+        }
+
+        let cancelled = cancel(locks.mutex(NAME).run(endless)).await;
+        nodes[2].inject(Operation::Acquire, Fault::HoldReply);
+
+        assert_runs_after_the_hold(&locks, cancelled, &format!("{missed:?}")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_skips_at_once_if_a_minority_has_the_hold_of_another_holder() {
+    let (nodes, locks, other) = quorum();
+    let minority = Client::with_store(Arc::new(nodes[0].clone()));
+    cancel(minority.mutex(NAME).run(endless)).await;
+    sleep(millis(10)).await;
+
+    let _working = other.mutex(NAME).lock().await.unwrap();
+    assert_skips_at_once(&locks).await;
+
+    // Each holder now has one reply.
+    nodes[2].inject_all(Some(DOWN));
+    assert_skips_at_once(&locks).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_skips_at_once_after_the_hold_although_a_dead_node_misses_the_release() {
+    let (nodes, locks, other) = quorum();
+    let guard = locks.mutex(NAME).lock().await.unwrap();
+    lose_lock(&nodes[1]);
+    nodes[2].inject_all(Some(DOWN));
+
+    cancel(guard.run(endless)).await;
+    sleep(secs(2)).await;
+    let _working = other.mutex(NAME).lock().await.unwrap();
+
+    assert_skips_at_once(&locks).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_skips_at_once_if_a_minority_lacks_the_owners_working_hold() {
+    let (nodes, locks, other) = quorum();
+    let mutex = other.reentrant(NAME, OWNER);
+    nodes[0].inject(Operation::Acquire, DOWN);
+    let _working = mutex.lock().await.unwrap();
+
+    cancel(mutex.run(endless)).await;
+    sleep(millis(10)).await;
+
+    assert_skips_at_once(&locks).await;
+}
