@@ -149,13 +149,9 @@ impl Hold<'_> {
         let guard = self.call.build().lock().await?;
         let mut inner = Hold::begin(self.call, guard, Limits::of(self.call));
 
-        let outer_token = self.grants[0].fencing_token;
-        let inner_token = inner.grants[0].fencing_token;
-        let is_allowed = match self.call.run.ledger.borrow().owner_tokens() {
-            OwnerTokens::Shared => inner_token == outer_token,
-            OwnerTokens::MayDiffer => inner_token >= outer_token,
-        };
-        if self.handle().is_valid() && !is_allowed {
+        let has_same_token = inner.grants[0].fencing_token == self.grants[0].fencing_token;
+        let is_shared = self.call.run.ledger.borrow().owner_tokens() == OwnerTokens::Shared;
+        if is_shared && self.handle().is_valid() && !has_same_token {
             self.call.violate(Check::Tokens, "re-entry changed the fencing token");
         }
 

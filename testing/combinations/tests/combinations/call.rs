@@ -66,8 +66,6 @@ pub(crate) struct Call<'a> {
     pub(crate) recipe: &'a Recipe,
     pub(crate) targets: Vec<(Name, Access)>,
     pub(crate) started: Instant,
-    /// How many grants the ledger had at that time.
-    pub(crate) earlier_grants: usize,
     pub(crate) has_stalled: Cell<bool>,
     granted: SetOnce<()>,
     ran: RefCell<BTreeSet<Choice>>,
@@ -82,7 +80,6 @@ impl<'a> Call<'a> {
             recipe: &caller.recipe,
             targets: draw_targets(run, &caller.recipe),
             started: Instant::now(),
-            earlier_grants: run.ledger.borrow().grant_count(),
             has_stalled: Cell::new(false),
             granted: SetOnce::new(),
             ran: RefCell::default(),
@@ -203,7 +200,7 @@ impl<'a> Call<'a> {
         };
 
         // A floor from one hold can exceed the fencing token that its owner's next hold would share.
-        let tokens_can_differ = self.run.ledger.borrow().owner_tokens() == OwnerTokens::MayDiffer;
+        let tokens_can_differ = self.run.ledger.borrow().owner_tokens() == OwnerTokens::Unrelated;
         let has_owner = self.targets.iter().any(|(_, access)| matches!(access, Access::Owner(_)));
         let may_miss_floor = tokens_can_differ && has_owner && recipe.has(Setting::Floor);
 

@@ -32,13 +32,7 @@ impl<'a> Hold<'a> {
         let mut grants = Vec::new();
         for &(name, access) in &call.targets {
             let fencing_token = handle.fencing_token(&run.scenario.key(name));
-            grants.push(Grant {
-                call: call.id,
-                name,
-                access,
-                fencing_token,
-                earlier_grants: call.earlier_grants,
-            });
+            grants.push(Grant { call: call.id, name, access, fencing_token });
         }
         run.trace(format_args!("{grants:?}"));
 

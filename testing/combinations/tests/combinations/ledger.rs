@@ -59,8 +59,6 @@ pub(crate) struct Grant {
     pub(crate) name: Name,
     pub(crate) access: Access,
     pub(crate) fencing_token: Option<u64>,
-    /// How many grants the ledger had when the call began.
-    pub(crate) earlier_grants: usize,
 }
 
 /// The reason why a grant still counts. Once it is invalid or dropped, it stays so.
@@ -98,9 +96,9 @@ pub(crate) enum OwnerTokens {
     /// Holds that overlap share a token, and a later hold has no lower one.
     #[default]
     Shared,
-    /// A quorum whose nodes see requests in different orders can give them different tokens. Each
-    /// is at least the highest that had been granted when its call began.
-    MayDiffer,
+    /// A quorum whose nodes see requests in different orders can give them different tokens, as
+    /// `fencelock_quorum` documents. A later hold can then share the lower one.
+    Unrelated,
 }
 
 impl Ledger {
@@ -123,10 +121,6 @@ impl Ledger {
     /// Keeps `evidence` after its call has ended.
     pub(crate) fn retain(&mut self, evidence: Rc<dyn Evidence>) {
         self.retained.push(evidence);
-    }
-
-    pub(crate) fn grant_count(&self) -> usize {
-        self.history.len()
     }
 
     pub(crate) fn highest_token(&self, name: Name) -> Option<u64> {
@@ -174,20 +168,17 @@ impl Ledger {
 
     fn stale_token(&self, new: Grant) -> Option<(Check, String)> {
         let token = new.fencing_token?;
-        let is_in_order = |index: usize, earlier: &Grant| match earlier.fencing_token {
+        let is_in_order = |earlier: &Grant| match earlier.fencing_token {
             None => true,
             Some(before) if earlier.access.conflicts_with(new.access) => token > before,
             Some(before) if matches!(new.access, Access::Owner(_)) => {
-                let is_concurrent = index >= new.earlier_grants;
-                token >= before || (is_concurrent && self.owner_tokens == OwnerTokens::MayDiffer)
+                token >= before || self.owner_tokens == OwnerTokens::Unrelated
             }
             // Shared holders can learn of their grants in any order.
             Some(before) => token != before,
         };
 
-        let mut history = self.history.iter().enumerate();
-        let (_, earlier) =
-            history.rfind(|&(index, it)| it.name == new.name && !is_in_order(index, it))?;
+        let earlier = self.history.iter().rfind(|it| it.name == new.name && !is_in_order(it))?;
         Some((Check::Tokens, format!("{new:?} follows {earlier:?}")))
     }
 }

@@ -92,7 +92,7 @@ pub(crate) struct Run {
 pub(crate) async fn run(scenario: &Scenario, setup: Setup) -> Report {
     let Setup { clients, observer, nodes, time, max_ttl, faulty_link } = setup;
     let has_uneven_nodes = time != Time::Paused && !nodes.is_empty();
-    let owner_tokens = if has_uneven_nodes { OwnerTokens::MayDiffer } else { OwnerTokens::Shared };
+    let owner_tokens = if has_uneven_nodes { OwnerTokens::Unrelated } else { OwnerTokens::Shared };
 
     let run = Rc::new(Run {
         scenario: scenario.clone(),
