@@ -16,9 +16,10 @@ use crate::{
 
 type Votes = [Option<NodeResult<Acquired>>];
 
+/// The copies of a lease end this close together if their nodes have received the same requests.
+const USUAL_SPREAD: Duration = Duration::from_millis(100);
+
 /// Returns the holder that most nodes report, and when enough nodes may be free.
-///
-/// If that holder has stopped renewing, the time is the estimate of [`unattended_remaining`].
 pub(crate) fn merge(quorum: &Quorum, votes: &Votes) -> Option<Busy> {
     let identity = |busy: &Busy| (busy.name.clone(), busy.holder.fencing_token);
     let common = most_common(replies(votes).map(identity))?;
@@ -37,33 +38,13 @@ pub(crate) fn merge(quorum: &Quorum, votes: &Votes) -> Option<Busy> {
     let missing = quorum.needed.saturating_sub(count(votes, is_granted));
     shown.holder.remaining = until_expired(remaining, missing);
 
-    if let Some(remaining) = unattended_remaining(quorum, votes, &shown) {
-        shown.holder.unattended = true;
-        shown.holder.remaining = Some(remaining);
-    }
+    // A node that was healed, or has missed a request, does not know that the renewals have ended.
+    let mut copies = replies(votes).filter(|busy| is_same_holder(quorum, &shown, busy));
+    shown.holder.unattended = copies.any(|busy| busy.holder.unattended);
 
     shown.holder.waiting = 0;
     shown.holder.reserved = false;
     Some(shown)
-}
-
-/// Returns the shortest lease of `shown` on the nodes that know that it is no longer renewed.
-///
-/// One node is enough. The others may have missed the holder's last requests, or have been healed,
-/// and those that have yet to reply may agree with it.
-fn unattended_remaining(quorum: &Quorum, votes: &Votes, shown: &Busy) -> Option<Duration> {
-    // Beside another holder, `shown` may be what a finished one has left on a minority.
-    if !replies(votes).all(|busy| is_same_holder(quorum, shown, busy)) {
-        return None;
-    }
-
-    // A node that lacks one of an owner's holds cannot tell whether that one is renewed.
-    let holds = |busy: &Busy| busy.holder.sharing.as_ref().map(|sharing| sharing.holders);
-    let most_holds = replies(votes).map(holds).max()?;
-
-    let unattended =
-        replies(votes).filter(|busy| busy.holder.unattended && holds(busy) == most_holds);
-    unattended.filter_map(|busy| busy.holder.remaining).min()
 }
 
 /// Returns `true` if this client's own abandoned votes could explain the busy replies.
@@ -89,6 +70,19 @@ pub(crate) fn may_be_own(quorum: &Quorum, votes: &Votes, has_failed_release: &[b
 pub(crate) fn is_split_among_others(quorum: &Quorum, votes: &Votes) -> bool {
     let is_refused = replies(votes).count() >= quorum.needed;
     is_refused && !has_won_a_node(votes) && !shows_majority(quorum, votes)
+}
+
+/// Returns `true` if the replies differ on the end of a lease that is no longer renewed.
+///
+/// A node has then missed either its shortening or its last renewal. Only further replies show which.
+pub(crate) fn is_end_disputed(votes: &Votes) -> bool {
+    let remaining = || replies(votes).filter_map(|busy| busy.holder.remaining);
+    let (Some(shortest), Some(longest)) = (remaining().min(), remaining().max()) else {
+        return false;
+    };
+
+    let is_unattended = replies(votes).any(|busy| busy.holder.unattended);
+    is_unattended && longest - shortest > USUAL_SPREAD
 }
 
 /// Returns `true` if a node has granted this ballot. An unacknowledged grant blocks rivals too.

@@ -10,7 +10,7 @@ use fencelock::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::distant::{Node, connected, quorum};
+use super::distant::{Node, connected, quorum, route};
 use crate::support::{millis, secs};
 
 const NAME: &str = "job";
@@ -150,7 +150,7 @@ async fn try_runs_if_a_reentrant_hold_was_healed_without_its_fencing_token() {
     let cancelled = cancel(locks.reentrant(NAME, OWNER).run(work)).await;
     sleep(millis(10)).await;
     assert_eq!(nodes[0].calls(Operation::Heal), 1);
-    nodes[2].inject(Operation::Acquire, Fault::HoldReply);
+    route(&nodes[2]).delay = millis(20);
 
     assert_runs_after_the_hold(&locks, cancelled, "a re-entrant hold").await;
 }
@@ -164,7 +164,7 @@ async fn try_runs_if_an_early_reply_comes_from_a_node_that_missed_the_hold() {
         }
 
         let cancelled = cancel(locks.mutex(NAME).run(endless)).await;
-        nodes[2].inject(Operation::Acquire, Fault::HoldReply);
+        route(&nodes[2]).delay = millis(20);
 
         assert_runs_after_the_hold(&locks, cancelled, &format!("{missed:?}")).await;
     }
@@ -208,6 +208,28 @@ async fn try_skips_at_once_if_a_minority_lacks_the_owners_working_hold() {
 
     cancel(mutex.run(endless)).await;
     sleep(millis(10)).await;
+
+    assert_skips_at_once(&locks).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_skips_at_once_if_a_minority_missed_the_renewal_of_an_unattended_lease() {
+    let (nodes, locks, other) = quorum();
+    let guard = other.mutex(NAME).ttl(secs(2)).unattended().lock().await.unwrap();
+    nodes[0].inject(Operation::Renew, DOWN);
+    guard.renew(secs(30)).await.unwrap();
+
+    sleep(millis(1_200)).await;
+
+    assert_skips_at_once(&locks).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_does_not_wait_for_a_silent_node_if_the_others_agree_on_a_min_hold() {
+    let (nodes, locks, other) = quorum();
+    other.mutex(NAME).min_hold(secs(10)).run(|_| async {}).await.unwrap();
+
+    nodes[2].inject_all(Some(Fault::LostRequest));
 
     assert_skips_at_once(&locks).await;
 }
