@@ -276,7 +276,7 @@ impl Ballot {
         if !self.waits {
             // Only a ballot that won a node is repeated, and a grant can be slower than a refusal.
             round.until(|results| !busy::is_split_among_others(&self.quorum, results)).await;
-            // The caller waits for a lease that ends soon, and skips its job behind any other.
+            // A try waits for a lease that ends soon, and skips its job behind any other.
             round.until(|results| !busy::is_end_disputed(results)).await;
         }
 

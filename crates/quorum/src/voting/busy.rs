@@ -16,8 +16,8 @@ use crate::{
 
 type Votes = [Option<NodeResult<Acquired>>];
 
-/// The copies of a lease end this close together if their nodes have received the same requests.
-const USUAL_SPREAD: Duration = Duration::from_millis(100);
+/// The distances to the nodes explain a difference of up to this between the ends of a lease's copies.
+const USUAL_SPREAD: Duration = Duration::from_secs(1);
 
 /// Returns the holder that most nodes report, and when enough nodes may be free.
 pub(crate) fn merge(quorum: &Quorum, votes: &Votes) -> Option<Busy> {
@@ -74,7 +74,7 @@ pub(crate) fn is_split_among_others(quorum: &Quorum, votes: &Votes) -> bool {
 
 /// Returns `true` if the replies differ on the end of a lease that is no longer renewed.
 ///
-/// A node has then missed either its shortening or its last renewal. Only further replies show which.
+/// A node may have missed its shortening or its last renewal, and only further replies show which.
 pub(crate) fn is_end_disputed(votes: &Votes) -> bool {
     let remaining = || replies(votes).filter_map(|busy| busy.holder.remaining);
     let (Some(shortest), Some(longest)) = (remaining().min(), remaining().max()) else {

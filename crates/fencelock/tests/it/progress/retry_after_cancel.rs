@@ -227,7 +227,15 @@ async fn try_skips_at_once_if_a_minority_missed_the_renewal_of_an_unattended_lea
 #[tokio::test(start_paused = true)]
 async fn try_does_not_wait_for_a_silent_node_if_the_others_agree_on_a_min_hold() {
     let (nodes, locks, other) = quorum();
-    other.mutex(NAME).min_hold(secs(10)).run(|_| async {}).await.unwrap();
+    let guard = other.mutex(NAME).min_hold(secs(10)).lock().await.unwrap();
+
+    // This node is far from the holder, so its copy ends 150 ms later.
+    nodes[0].inject(Operation::Shorten, Fault::HoldRequest);
+    let arrive_late = async {
+        sleep(millis(150)).await;
+        nodes[0].resume();
+    };
+    let _released = tokio::join!(guard.release(), arrive_late);
 
     nodes[2].inject_all(Some(Fault::LostRequest));
 
