@@ -221,8 +221,8 @@ impl ReentrantGuard {
         Self { guard }
     }
 
-    /// Returns the fencing token that the owner's holds [share](ReentrantMutex), or `None` if the
-    /// dialect has none.
+    /// Returns the fencing token that the owner's holds [share](Reentrant), or `None` if the dialect
+    /// has none.
     ///
     /// The lock gets a new [token](Guard::fencing_token) whenever any owner acquires it from a hold
     /// count of zero.
