@@ -64,11 +64,13 @@ async fn partly_migrated_names_wait_for_the_migration() {
     let request = AcquireRequest::new(names(&["{pair}:a", "{pair}:b"]), token(), ttl(30_000));
     let short = crate::support::within(&store, 300);
     let error = store.acquire(&request, short).await.expect_err("only one key has migrated");
-    assert_eq!(
-        (error.kind(), error.outcome()),
-        (StoreErrorKind::Unavailable, Outcome::NotDone),
-        "{error}"
-    );
+
+    // The pauses are random, so the deadline can pass while a retry awaits its reply.
+    let was_in_flight = error.to_string().contains("did not reply in time");
+    let outcome = if was_in_flight { Outcome::Unknown } else { Outcome::NotDone };
+    assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Unavailable, outcome), "{error}");
+    assert!(was_in_flight || error.to_string().contains("is migrating"), "{error}");
+
     let by = soon(&store);
     let (result, ()) =
         tokio::join!(store.acquire(&request, by), async { cluster.end_move(slot, to) });
