@@ -16,7 +16,7 @@ use crate::{
 
 type Votes = [Option<NodeResult<Acquired>>];
 
-/// The distances to the nodes explain a difference of up to this between the ends of a lease's copies.
+/// The copies of a lease can end this far apart merely because their nodes are far from each other.
 const USUAL_SPREAD: Duration = Duration::from_secs(1);
 
 /// Returns the holder that most nodes report, and when enough nodes may be free.

@@ -58,17 +58,24 @@ async fn assert_skips_at_once(locks: &Client) {
     assert!(start.elapsed() < millis(10), "{:?}", start.elapsed());
 }
 
+/// Makes `operation` fail once on every node. A try must fail until the keeper has repeated it.
+async fn check_failed_request(nodes: &[Node], locks: &Client, operation: Operation) {
+    for node in nodes {
+        node.inject(operation, DOWN);
+    }
+
+    let cancelled = cancel(locks.mutex(NAME).run(endless)).await;
+    assert_fails(locks).await;
+
+    sleep(millis(50)).await;
+    assert_runs_after_the_hold(locks, cancelled, &format!("{operation:?}")).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn try_fails_until_a_failed_request_for_the_hold_has_been_repeated() {
     for operation in HOLD_REQUESTS {
         let (node, locks, _) = connected().await;
-        node.inject(operation, DOWN);
-
-        let cancelled = cancel(locks.mutex(NAME).run(endless)).await;
-        assert_fails(&locks).await;
-
-        sleep(millis(50)).await;
-        assert_runs_after_the_hold(&locks, cancelled, &format!("{operation:?}")).await;
+        check_failed_request(&[node], &locks, operation).await;
     }
 }
 
@@ -76,15 +83,7 @@ async fn try_fails_until_a_failed_request_for_the_hold_has_been_repeated() {
 async fn try_fails_until_a_quorum_has_begun_the_hold() {
     for operation in HOLD_REQUESTS {
         let (nodes, locks, _) = quorum();
-        for node in &nodes {
-            node.inject(operation, DOWN);
-        }
-
-        let cancelled = cancel(locks.mutex(NAME).run(endless)).await;
-        assert_fails(&locks).await;
-
-        sleep(millis(50)).await;
-        assert_runs_after_the_hold(&locks, cancelled, &format!("{operation:?}")).await;
+        check_failed_request(&nodes, &locks, operation).await;
     }
 }
 
