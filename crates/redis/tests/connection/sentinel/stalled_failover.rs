@@ -17,6 +17,10 @@ async fn holding() -> (Replicated, RedisStore, Token) {
     for setting in ["down-after-milliseconds", "failover-timeout"] {
         service.sentinels()[0].cli(&["SENTINEL", "SET", "fencelock", setting, "600000"]);
     }
+    // A forced failover rejects a replica whose last report is three of these periods old. It polls
+    // only once a second, so a failover that TILT mode has delayed needs the default.
+    service.sentinels()[0].cli(&["SENTINEL", "DEBUG", "info-period", "10000"]);
+
     let (store, holder) = (store_at(&service.url(), Dialect::Native), token());
     let _ = take(&store, "k", holder).await;
     (service, store, holder)

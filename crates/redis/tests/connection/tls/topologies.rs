@@ -12,17 +12,19 @@ use fencelock_testkit::{Authority, Certificate, RedisServer, eventually};
 /// Generous, because an overloaded machine needs seconds.
 const AGREED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Returns the URL query that names the certificate files, and allows for a slow handshake.
+/// Returns the URL query that names the certificate files.
 fn tls_query(authority: &Authority, certificate: &Certificate) -> String {
     let (ca, cert, key) = (authority.file(), &certificate.certificate, &certificate.key);
-    format!("ca={}&cert={}&key={}&{PATIENT}", ca.display(), cert.display(), key.display())
+    format!("ca={}&cert={}&key={}", ca.display(), cert.display(), key.display())
 }
 
 /// Runs a lock's lifecycle over TLS, and checks that another authority's certificate is rejected.
+///
+/// The URL `at` must have a query, which allows for a slow handshake.
 async fn assert_mutual_tls(at: &str, authority: &Authority, server: &RedisServer) {
     let (ours, other) = (authority.issue(), Authority::new());
     for dialect in [Dialect::Native, Dialect::Plain] {
-        let store = store_at(&format!("{at}?{}", tls_query(authority, &ours)), dialect);
+        let store = store_at(&format!("{at}&{}", tls_query(authority, &ours)), dialect);
         let holder = token();
         let _ = take(&store, "k", holder).await;
         assert!(renew(&store, "k", holder).await.expect("a reply").remaining().is_some());
@@ -34,7 +36,7 @@ async fn assert_mutual_tls(at: &str, authority: &Authority, server: &RedisServer
         assert!(!ours.is_empty() && ours.iter().all(|line| line.contains(&port)), "{ours:?}");
     }
     let untrusted =
-        store_at(&format!("{at}?{}", tls_query(authority, &other.issue())), Dialect::Native);
+        store_at(&format!("{at}&{}", tls_query(authority, &other.issue())), Dialect::Native);
     let error = untrusted
         .connect(soon(&untrusted))
         .await
@@ -61,7 +63,8 @@ async fn sentinel_and_primary_use_mutual_tls() {
         let message = format!("{:?}", sentinel.cli(&["SENTINEL", "MASTER", "mymaster"]));
         message.contains("run") && message.contains("role-reported") && !message.contains("s_down")
     });
-    let at = format!("rediss+sentinel://app:secret@localhost:{}/mymaster", sentinel.tls_port());
+    let port = sentinel.tls_port();
+    let at = format!("rediss+sentinel://app:secret@localhost:{port}/mymaster?sentinel_timeout=20s");
     assert_mutual_tls(&at, &authority, &primary).await;
 }
 
@@ -79,7 +82,7 @@ async fn cluster_uses_mutual_tls() {
     eventually(AGREED_WITHIN, "all slots are served", || {
         format!("{:?}", server.cli(&["CLUSTER", "INFO"])).contains("cluster_state:ok")
     });
-    let at = format!("rediss+cluster://app:secret@localhost:{}/", server.tls_port());
+    let at = format!("rediss+cluster://app:secret@localhost:{}/?{PATIENT}", server.tls_port());
     assert_mutual_tls(&at, &authority, &server).await;
 }
 
