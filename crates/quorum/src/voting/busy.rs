@@ -19,6 +19,9 @@ type Votes = [Option<NodeResult<Acquired>>];
 /// The copies of a lease can end this far apart merely because their nodes are far from each other.
 const USUAL_SPREAD: Duration = Duration::from_secs(1);
 
+/// By default, a try waits for an unrenewed lease that ends within this time.
+const AWAITED: Duration = Duration::from_secs(1);
+
 /// Returns the holder that most nodes report, and when enough nodes may be free.
 pub(crate) fn merge(quorum: &Quorum, votes: &Votes) -> Option<Busy> {
     let identity = |busy: &Busy| (busy.name.clone(), busy.holder.fencing_token);
@@ -82,7 +85,9 @@ pub(crate) fn is_end_disputed(votes: &Votes) -> bool {
     };
 
     let is_unattended = replies(votes).any(|busy| busy.holder.unattended);
-    is_unattended && longest - shortest > USUAL_SPREAD
+    let are_far_apart = longest - shortest > USUAL_SPREAD;
+    let is_wait_disputed = shortest <= AWAITED && longest > AWAITED;
+    is_unattended && (are_far_apart || is_wait_disputed)
 }
 
 /// Returns `true` if a node has granted this ballot. An unacknowledged grant blocks rivals too.

@@ -4,7 +4,7 @@
 use std::{future::pending, sync::Arc};
 
 use fencelock::{
-    Client, ErrorKind,
+    Client, ErrorKind, Released,
     store::StoreErrorKind,
     testing::{Fault, Operation},
 };
@@ -167,6 +167,105 @@ async fn try_runs_if_an_early_reply_comes_from_a_node_that_missed_the_hold() {
 
         assert_runs_after_the_hold(&locks, cancelled, &format!("{missed:?}")).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_runs_if_an_early_reply_comes_from_a_stale_copy_that_barely_outlasts_the_hold() {
+    let (nodes, locks, other) = quorum();
+    let guard = other.mutex(NAME).lock().await.unwrap();
+    nodes[0].inject_all(Some(DOWN));
+    sleep(millis(28_300)).await;
+
+    let cancelled = cancel(guard.run(endless)).await;
+    sleep(millis(10)).await;
+    nodes[0].inject_all(None);
+    route(&nodes[2]).delay = millis(20);
+
+    assert_runs_after_the_hold(&locks, cancelled, "a stale copy").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_waits_for_a_longer_hold_if_an_early_reply_comes_from_a_node_that_missed_it() {
+    let (nodes, locks, _) = quorum();
+    nodes[0].inject(Operation::Shorten, DOWN);
+    let mutex = locks.mutex(NAME).ttl(secs(5)).hold_after_cancel(secs(3));
+
+    cancel(mutex.run(endless)).await;
+    route(&nodes[2]).delay = millis(20);
+
+    assert!(mutex.try_run(|_| async {}).await.unwrap().granted().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_runs_if_the_hold_first_began_on_only_one_of_two_live_nodes() {
+    let (nodes, locks, other) = quorum();
+    nodes[2].inject_all(Some(DOWN));
+    nodes[1].inject(Operation::Shorten, DOWN);
+
+    let cancelled = cancel(other.mutex(NAME).run(endless)).await;
+    sleep(millis(50)).await;
+
+    assert_runs_after_the_hold(&locks, cancelled, "a partial shortening").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_runs_if_the_holder_first_hears_a_node_whose_copy_is_shorter_than_the_hold() {
+    let (nodes, locks, other) = quorum();
+    let guard = other.mutex(NAME).lock().await.unwrap();
+    nodes[0].inject_all(Some(DOWN));
+    sleep(millis(29_400)).await;
+    nodes[0].inject_all(None);
+    route(&nodes[2]).delay = millis(20);
+
+    let cancelled = cancel(guard.run(endless)).await;
+    sleep(millis(100)).await;
+
+    assert_runs_after_the_hold(&locks, cancelled, "a short copy").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_runs_after_a_min_hold_that_first_began_on_only_one_of_two_live_nodes() {
+    let (nodes, locks, other) = quorum();
+    nodes[2].inject_all(Some(DOWN));
+    nodes[1].inject(Operation::Shorten, DOWN);
+    other.mutex(NAME).min_hold(secs(10)).run(|_| async {}).await.unwrap();
+
+    sleep(secs(8)).await;
+    assert_skips_at_once(&locks).await;
+
+    sleep(millis(2_100)).await;
+    assert!(locks.mutex(NAME).try_lock().await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn release_sends_no_shortening_if_no_copy_can_outlast_the_min_hold() {
+    let (node, alone, _) = connected().await;
+    alone.mutex(NAME).min_hold(secs(40)).run(|_| async {}).await.unwrap();
+    assert_eq!(node.calls(Operation::Shorten), 0);
+
+    let (nodes, locks, _) = quorum();
+    let max_ttl = secs(60);
+    locks.mutex(NAME).min_hold(max_ttl).run(|_| async {}).await.unwrap();
+    assert_eq!(nodes[0].calls(Operation::Shorten), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn release_reports_no_loss_if_the_min_hold_ends_before_its_shortening_arrives() {
+    let (nodes, locks, _) = quorum();
+    let mutex = locks.mutex(NAME).ttl(secs(1)).min_hold(millis(1_100)).unattended();
+    let guard = mutex.lock().await.unwrap();
+    for node in &nodes {
+        node.inject(Operation::Shorten, Fault::HoldRequest);
+    }
+    sleep(millis(900)).await;
+
+    let arrive_late = async {
+        sleep(millis(220)).await;
+        nodes.iter().for_each(Node::resume);
+    };
+    let (released, ()) = tokio::join!(guard.release(), arrive_late);
+
+    assert_eq!(released, Released::Held);
 }
 
 #[tokio::test(start_paused = true)]
