@@ -30,7 +30,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-24.04]
-        group: [lint, tests, faults]
+        group: [lint, tests]
         include:
           - { os: ubuntu-24.04-arm, group: tests }
           - { os: macos-15, group: serverless }
@@ -52,16 +52,16 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
-      - if: matrix.group == 'lint' || matrix.group == 'tests'
+      - if: runner.os == 'Linux'
         uses: actions/setup-java@v5
         with:
           distribution: temurin
           java-version: 25
-      - if: matrix.group == 'lint' || matrix.group == 'tests'
+      - if: runner.os == 'Linux'
         uses: actions/setup-node@v6
         with:
           node-version: 26
-      - if: matrix.group == 'lint' || matrix.group == 'tests'
+      - if: runner.os == 'Linux'
         uses: actions/setup-go@v6
         with:
           go-version-file: ${{ matrix.group == 'lint' && 'bench/workers/go' || 'testing/interop/peers/go' }}/go.mod

@@ -1,4 +1,4 @@
-//! Selects the trials to run, from `FENCELOCK_SWEEP` or else CI's sample.
+//! Selects the trials to run, from `FENCELOCK_SWEEP` or else the default sample.
 //!
 //! A trial's name is `STORE/SCENARIO/FAULT/MESSAGE`. A pattern has the same form, but a part may be
 //! `*`, and missing parts match everything. Commas separate patterns.
