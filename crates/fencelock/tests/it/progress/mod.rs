@@ -10,6 +10,7 @@ mod own_requests;
 mod retry_after_cancel;
 mod sets;
 mod short_waits;
+mod shortening;
 mod slow_store;
 mod time_limits;
 mod timeouts;

@@ -4,7 +4,7 @@
 use std::{future::pending, sync::Arc};
 
 use fencelock::{
-    Client, ErrorKind, Released,
+    Client, ErrorKind,
     store::StoreErrorKind,
     testing::{Fault, Operation},
 };
@@ -235,37 +235,6 @@ async fn try_runs_after_a_min_hold_that_first_began_on_only_one_of_two_live_node
 
     sleep(millis(2_100)).await;
     assert!(locks.mutex(NAME).try_lock().await.is_ok());
-}
-
-#[tokio::test(start_paused = true)]
-async fn release_sends_no_shortening_if_no_copy_can_outlast_the_min_hold() {
-    let (node, alone, _) = connected().await;
-    alone.mutex(NAME).min_hold(secs(40)).run(|_| async {}).await.unwrap();
-    assert_eq!(node.calls(Operation::Shorten), 0);
-
-    let (nodes, locks, _) = quorum();
-    let max_ttl = secs(60);
-    locks.mutex(NAME).min_hold(max_ttl).run(|_| async {}).await.unwrap();
-    assert_eq!(nodes[0].calls(Operation::Shorten), 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn release_reports_no_loss_if_the_min_hold_ends_before_its_shortening_arrives() {
-    let (nodes, locks, _) = quorum();
-    let mutex = locks.mutex(NAME).ttl(secs(1)).min_hold(millis(1_100)).unattended();
-    let guard = mutex.lock().await.unwrap();
-    for node in &nodes {
-        node.inject(Operation::Shorten, Fault::HoldRequest);
-    }
-    sleep(millis(900)).await;
-
-    let arrive_late = async {
-        sleep(millis(220)).await;
-        nodes.iter().for_each(Node::resume);
-    };
-    let (released, ()) = tokio::join!(guard.release(), arrive_late);
-
-    assert_eq!(released, Released::Held);
 }
 
 #[tokio::test(start_paused = true)]
