@@ -324,7 +324,6 @@ fn capabilities(stores: &[Arc<dyn Store>], needed: usize, max_ttl: Ttl) -> Capab
     can.wakeups = each().filter(notifies).count() >= needed;
 
     can.store_time = false;
-    can.independent_copies = true;
     can.acknowledgement = each().map(|can| can.acknowledgement).max().unwrap_or_default();
     can.max_names = each().map(|can| can.max_names).min().unwrap_or(1);
 

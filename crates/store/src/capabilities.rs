@@ -43,9 +43,6 @@ pub struct Capabilities {
     /// All names use one clock, so a reply's time applies to every name. This is false if names are
     /// spread across servers.
     pub one_clock: bool,
-    /// A lease has independent copies, as on a quorum. Some can outlast the time that a renewal
-    /// reports.
-    pub independent_copies: bool,
     /// The maximum number of names in one atomic acquire.
     pub max_names: usize,
     /// The longest TTL that a request may ask for. A quorum or a restart guard lowers it.
@@ -171,7 +168,6 @@ impl Capabilities {
             wakeups: false,
             hints: Hints::None,
             one_clock: true,
-            independent_copies: false,
             max_names: fencelock_core::Names::MAX,
             max_ttl: Ttl::MAX,
             chosen_tokens: false,

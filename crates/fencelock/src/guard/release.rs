@@ -2,13 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{LossReason, Moment, ReleaseRequest};
+use fencelock_core::{LossReason, ReleaseRequest};
 use fencelock_store::{Outcome, StoreError, rt};
 
 use super::Guard;
 use crate::{
     engine::{Context, Job, Outstanding, Traffic, WindowSlot, release_in},
-    lease::{Ending, LeaseCell},
+    lease::{Ending, Kept, LeaseCell},
     types::{Error, Failures},
 };
 
@@ -84,7 +84,7 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
     let mut unfinished = Unfinished { context, cell, is_over: false, _outstanding: outstanding };
     let request = cell.release_request();
     let result = {
-        let sending = try_send(context, &request, cell.limits.kept_until());
+        let sending = try_send(context, &request, cell.kept());
         rt::pin!(sending);
         // Wake the next local waiter once the release is sent, without waiting for the reply.
         let early = rt::once(sending.as_mut()).await;
@@ -167,7 +167,7 @@ fn with_earlier_loss(released: Released, lost: Option<LossReason>) -> Released {
 pub(crate) async fn try_send(
     context: &Context,
     request: &ReleaseRequest,
-    kept_until: Moment,
+    kept: Kept,
 ) -> Result<Released, StoreError> {
     let limit = RELEASE_LIMIT.max(context.timeouts().expected_reply());
     let end = context.clock.now().saturating_add(limit);
@@ -177,7 +177,7 @@ pub(crate) async fn try_send(
 
     loop {
         let slot = WindowSlot::acquire(context, &request.names, Traffic::Release, || end).await?;
-        let error = match release_in(&slot, context, request, kept_until, end).await {
+        let error = match release_in(&slot, context, request, kept, end).await {
             Ok(reply) => return Ok(answer(reply.answer, unsure)),
             Err(error) => error,
         };

@@ -11,6 +11,7 @@ use fencelock_store::{Outcome, rt};
 use super::{Guard, Released, detach, release};
 use crate::{
     engine::{Context, checked_ttl, loss_reason},
+    lease::Kept,
     types::{Error, ErrorKind, Failures, Ticket, holder},
 };
 
@@ -152,7 +153,7 @@ impl TokenLease {
         request.retain = self.context.settings.retain;
         request.value.clone_from(&self.value);
 
-        let sent = release::try_send(&self.context, &request, Moment::START).await;
+        let sent = release::try_send(&self.context, &request, Kept::NOT).await;
         sent.map_err(|error| Error::unreleased(error).with_lock(&self.names, &self.context.display))
     }
 

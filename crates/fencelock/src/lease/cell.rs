@@ -25,7 +25,7 @@ use fencelock_store::{
 use super::{
     grant::{Granted, LeaseInfo, Source},
     local_pass::{LocalPass, Tenure},
-    policy::HoldLimits,
+    policy::{HoldLimits, Kept},
     router::RouteGuard,
     shortening::Shortenings,
     state::encode,
@@ -333,6 +333,16 @@ impl LeaseCell {
         self.tracked().confirmed_end
     }
 
+    /// Returns how long a release leaves this lease in the store.
+    pub(crate) fn kept(&self) -> Kept {
+        let until = self.limits.kept_until();
+
+        // The latest expiry allows for drift, which must not make a hold of one TTL look shorter.
+        let allowance = drift_allowance(self.drift, self.ttl().as_duration());
+        let may_last_longer = self.store_end() > until.saturating_add(allowance);
+        Kept { until, may_last_longer }
+    }
+
     /// Returns when the last request that confirmed the lease was sent.
     pub(crate) fn confirmed_at(&self) -> Moment {
         self.tracked().lease.last_success()
@@ -361,8 +371,11 @@ impl LeaseCell {
 /// Returns the latest expiry of a lease with `left` to run at `answered`, assuming the slowest
 /// store clock that the drift allows.
 pub(super) fn store_end(drift: Drift, left: Duration, answered: Moment) -> Moment {
-    let allowance = left.saturating_sub(drift.validity(left));
-    answered.saturating_add(left).saturating_add(allowance)
+    answered.saturating_add(left).saturating_add(drift_allowance(drift, left))
+}
+
+fn drift_allowance(drift: Drift, left: Duration) -> Duration {
+    left.saturating_sub(drift.validity(left))
 }
 
 impl fmt::Debug for LeaseCell {

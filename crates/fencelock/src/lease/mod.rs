@@ -16,7 +16,7 @@ pub(crate) use self::{
     cell::{Ending, LeaseCell},
     grant::{Copies, Granted, LeaseInfo, Source, StrayCopies},
     local_pass::{FIRST_RANGE, LARGEST_RANGE, Tenure},
-    policy::{Policy, rest},
+    policy::{Kept, Policy, rest},
     renewal::{Patience, Renewal, Step, Timing},
     router::{Mailbox, PendingWakeups, RouteGuard, Subscriber},
     turn::LocalQueue,

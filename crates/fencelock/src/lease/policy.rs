@@ -201,6 +201,19 @@ pub(crate) fn cut(ttl: Ttl, drift: Drift, most: Duration) -> Ttl {
 /// Each iteration at least halves the shortfall, even at the maximum drift.
 const APPROACHES: u32 = 32;
 
+/// How long a release leaves its lease in the store.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Kept {
+    pub(crate) until: Moment,
+    /// Whether the acquire or a renewal may have set a later expiry.
+    pub(crate) may_last_longer: bool,
+}
+
+impl Kept {
+    /// The release frees the lock at once.
+    pub(crate) const NOT: Self = Self { until: Moment::START, may_last_longer: false };
+}
+
 /// Returns the time before `kept_until` as a TTL, or `None` if it has passed.
 pub(crate) fn rest(kept_until: Moment, now: Moment) -> Option<Ttl> {
     let rest = kept_until.saturating_since(now);

@@ -14,21 +14,22 @@ const NAME: &str = "job";
 
 #[tokio::test(start_paused = true)]
 async fn release_sends_no_shortening_if_no_copy_can_outlast_the_min_hold() {
-    let (node, alone, _) = connected().await;
-    alone.mutex(NAME).min_hold(secs(40)).run(|_| async {}).await.unwrap();
-    assert_eq!(node.calls(Operation::Shorten), 0);
+    // The first equals the TTL, as it does for `--cron`, and the last exceeds the maximum TTL.
+    for min_hold in [secs(30), secs(40), secs(90)] {
+        let (nodes, locks, _) = quorum();
+        let guard = locks.mutex(NAME).min_hold(min_hold).lock().await.unwrap();
+        sleep(secs(9)).await;
 
-    let (nodes, locks, _) = quorum();
-    let max_ttl = secs(60);
-    locks.mutex(NAME).min_hold(max_ttl).run(|_| async {}).await.unwrap();
-    assert_eq!(nodes[0].calls(Operation::Shorten), 0);
+        assert_eq!(guard.release().await, Released::Held);
+        assert_eq!(nodes[0].calls(Operation::Shorten), 0, "{min_hold:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn release_reports_no_loss_if_the_min_hold_ends_before_its_shortening_arrives() {
+async fn release_reports_no_loss_if_a_short_lease_ends_before_its_shortening_arrives() {
     let (nodes, locks, _) = quorum();
-    let mutex = locks.mutex(NAME).ttl(secs(1)).min_hold(millis(1_100)).unattended();
-    let guard = mutex.lock().await.unwrap();
+    let guard = locks.mutex(NAME).min_hold(millis(1_100)).unattended().lock().await.unwrap();
+    guard.refresh(secs(1)).await.unwrap();
     for node in &nodes {
         node.inject(Operation::Shorten, Fault::HoldRequest);
     }
@@ -41,6 +42,7 @@ async fn release_reports_no_loss_if_the_min_hold_ends_before_its_shortening_arri
     let (released, ()) = tokio::join!(guard.release(), arrive_late);
 
     assert_eq!(released, Released::Held);
+    assert_eq!(nodes[0].calls(Operation::Shorten), 2);
 }
 
 #[tokio::test(start_paused = true)]
