@@ -337,9 +337,9 @@ impl LeaseCell {
     pub(crate) fn kept(&self) -> Kept {
         let until = self.limits.kept_until();
 
-        // The latest expiry allows for drift, which must not make a hold of one TTL look shorter.
+        // The confirmed end allows for drift, which must not make a hold of one TTL look shorter.
         let allowance = drift_allowance(self.drift, self.ttl().as_duration());
-        let may_last_longer = self.store_end() > until.saturating_add(allowance);
+        let may_last_longer = self.confirmed_end() > until.saturating_add(allowance);
         Kept { until, may_last_longer }
     }
 

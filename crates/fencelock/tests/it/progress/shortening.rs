@@ -7,18 +7,19 @@ use fencelock::{
 use fencelock_store::Hints;
 use tokio::time::sleep;
 
-use super::distant::{Node, connected, quorum, route};
+use super::distant::{Node, connected, measure, quorum, route};
 use crate::support::{millis, secs};
 
 const NAME: &str = "job";
 
 #[tokio::test(start_paused = true)]
 async fn release_sends_no_shortening_if_no_copy_can_outlast_the_min_hold() {
-    // The first equals the TTL, as it does for `--cron`, and the last exceeds the maximum TTL.
-    for min_hold in [secs(30), secs(40), secs(90)] {
+    // The first hold equals the TTL, as it does for `--cron`. The other jobs outlast a renewal, and
+    // the last hold exceeds the maximum TTL.
+    for (min_hold, work) in [(secs(30), secs(9)), (secs(45), secs(12)), (secs(90), secs(12))] {
         let (nodes, locks, _) = quorum();
         let guard = locks.mutex(NAME).min_hold(min_hold).lock().await.unwrap();
-        sleep(secs(9)).await;
+        sleep(work).await;
 
         assert_eq!(guard.release().await, Released::Held);
         assert_eq!(nodes[0].calls(Operation::Shorten), 0, "{min_hold:?}");
@@ -61,4 +62,19 @@ async fn release_that_notifies_other_libraries_follows_a_late_shortening() {
 
     sleep(millis(10)).await;
     assert_eq!(node.calls(Operation::Release), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn release_that_notifies_other_libraries_gets_its_own_timeout_on_a_slow_store() {
+    let (node, locks, _) = connected().await;
+    route(&node).capabilities.hints = Hints::All;
+    route(&node).delay = millis(600);
+    measure(&locks).await;
+    let releases = node.calls(Operation::Release);
+
+    locks.mutex(NAME).min_hold(millis(100)).run(|_| async {}).await.unwrap();
+    sleep(secs(1)).await;
+
+    assert_eq!(node.calls(Operation::Release), releases + 1);
+    assert_eq!(route(&node).timeouts, 0);
 }
