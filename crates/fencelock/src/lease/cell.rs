@@ -336,10 +336,14 @@ impl LeaseCell {
     /// Returns how long a release leaves this lease in the store.
     pub(crate) fn kept(&self) -> Kept {
         let until = self.limits.kept_until();
+        if until == Moment::START {
+            return Kept::NOT;
+        }
 
         // The confirmed end allows for drift, which must not make a hold of one TTL look shorter.
-        let allowance = drift_allowance(self.drift, self.ttl().as_duration());
-        let may_last_longer = self.confirmed_end() > until.saturating_add(allowance);
+        let tracked = self.tracked();
+        let allowance = drift_allowance(self.drift, tracked.lease.ttl().as_duration());
+        let may_last_longer = tracked.confirmed_end > until.saturating_add(allowance);
         Kept { until, may_last_longer }
     }
 
