@@ -21,6 +21,7 @@ mod remote;
 mod run;
 mod scenario;
 mod server;
+mod sets;
 mod tally;
 mod yardstick;
 

@@ -401,20 +401,6 @@ impl Scenario {
         }
     }
 
-    /// Returns how long a set can need for its turn in a burst of sets that poll.
-    ///
-    /// It sends a request for each name and one to extend its claim. At the server, each of those
-    /// can wait behind a poll from every other set.
-    fn polled_set_turn(&self) -> Duration {
-        match (self.store, self.lock, self.arrivals) {
-            (StoreKind::PolledQueue, Lock::Sets(names), Arrivals::Burst { calls }) => {
-                let requests = u32::try_from(names + 1).expect("a few names");
-                self.service_time() * calls * requests
-            }
-            _ => Duration::ZERO,
-        }
-    }
-
     /// Returns the time of a request, including its wait for a batch.
     pub(crate) fn request_time(&self) -> Duration {
         let (Service::OneByOne(service) | Service::Batches(service)) = self.link.service;
@@ -457,7 +443,7 @@ impl Scenario {
         let backlog = self.first_backlog() + self.stalled_backlog();
         let calm = healed + backlog + ms(5_000) + self.request_time() * 10;
         // At half the capacity, a backlog takes as long to clear as it took to build up.
-        let end = calm + self.disturbed_for + self.polled_set_turn() + period * 2;
+        let end = calm + self.disturbed_for + period * 2;
         Timeline { period, disturbed, healed, calm, end }
     }
 }

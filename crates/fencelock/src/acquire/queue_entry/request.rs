@@ -8,6 +8,7 @@ use fencelock_store::rt;
 use super::{
     QueueEntry, barging,
     claim::{self, Claim},
+    reservations,
 };
 use crate::{
     acquire::{
@@ -185,6 +186,9 @@ impl QueueEntry {
             self.reservations.on_kept(names, &queued.busy, now, waiter.keep_for);
         } else if names.len() > 1 {
             self.reservations.on_given_up(&queued.busy);
+            if reservations::must_move_back(names, &queued.busy, waiter.is_subscribed) {
+                self.schedule.resend_now();
+            }
         }
         self.schedule.resend_by(self.reservations.until());
         self.should_subscribe = !waiter.is_subscribed;

@@ -6,7 +6,8 @@
 //! `ARCHITECTURE.md`.
 //!
 //! A set without notifications keeps a reserved name until its next poll. A few such sets can make
-//! most tries for a free name fail, and dozens can leave all their names unused for seconds.
+//! most tries for a free name fail. If their polls saturate the store, all their names can stay unused
+//! for seconds.
 
 use std::time::Duration;
 
@@ -15,6 +16,15 @@ use fencelock_core::{Busy, LockName, Moment, Names};
 /// Returns how long a set keeps its names, which is time for the other set to use or give up its own.
 pub(super) fn keep_for(round_trip: Duration) -> Duration {
     Duration::from_millis(25).max(round_trip.saturating_mul(4))
+}
+
+/// Returns `true` if a set that has just given up its names must repeat its request at once.
+///
+/// The set is still in the later name's queue, and only a request moves it back. Far back in that
+/// queue it polls rarely. Many such sets would keep every queue occupied, so that each name is always
+/// reserved for a set that lacks another one. With notifications, the queue is served too fast for that.
+pub(super) fn must_move_back(names: &Names, busy: &Busy, is_subscribed: bool) -> bool {
+    !is_subscribed && busy.holder.reserved && busy.name != *names.first()
 }
 
 #[derive(Debug, Default)]
@@ -97,5 +107,22 @@ mod tests {
             }
             assert_eq!(set.until, until.map(at), "{replies}");
         }
+    }
+
+    #[test]
+    fn only_a_polling_set_behind_a_later_reservation_moves_back_at_once() {
+        let name = |name: &str| LockName::new(name).expect("a name");
+        let names = Names::new(["a", "b"].map(name)).expect("two names");
+        let busy = |waits_at: &str, is_reserved: bool| {
+            let mut holder = Holder::new(None);
+            holder.reserved = is_reserved;
+            Busy::new(name(waits_at), holder)
+        };
+
+        assert!(must_move_back(&names, &busy("b", true), false));
+
+        assert!(!must_move_back(&names, &busy("b", true), true));
+        assert!(!must_move_back(&names, &busy("b", false), false));
+        assert!(!must_move_back(&names, &busy("a", true), false));
     }
 }
