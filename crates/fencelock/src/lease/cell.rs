@@ -82,6 +82,8 @@ pub(super) struct Tracked {
     pub(super) store_end: Moment,
     /// The latest possible expiry in the store, according to its replies alone.
     pub(super) confirmed_end: Moment,
+    /// The number of renewals that the store may have applied, but has not confirmed.
+    pub(super) unconfirmed_renewals: u64,
     /// The longest TTL that the acquire or any renewal has asked for.
     pub(super) longest_ttl: Ttl,
     /// The total of clock steps since the grant, and when the request that revealed the last one
@@ -158,6 +160,7 @@ impl LeaseCell {
                 is_detaching: false,
                 store_end,
                 confirmed_end: store_end,
+                unconfirmed_renewals: 0,
                 longest_ttl: ttl,
                 stepped: None,
                 shortenings: Shortenings::default(),
@@ -340,10 +343,14 @@ impl LeaseCell {
             return Kept::NOT;
         }
 
-        // The confirmed end allows for drift, which must not make a hold of one TTL look shorter.
+        // `store_end` assumes that each renewal arrived at its timeout, so a reply is more exact.
         let tracked = self.tracked();
+        let is_confirmed = tracked.unconfirmed_renewals == 0;
+        let end = if is_confirmed { tracked.confirmed_end } else { tracked.store_end };
+
+        // Both ends allow for drift, which must not make a hold of one TTL look shorter.
         let allowance = drift_allowance(self.drift, tracked.lease.ttl().as_duration());
-        let may_last_longer = tracked.confirmed_end > until.saturating_add(allowance);
+        let may_last_longer = end > until.saturating_add(allowance);
         Kept { until, may_last_longer }
     }
 

@@ -205,7 +205,7 @@ const APPROACHES: u32 = 32;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Kept {
     pub(crate) until: Moment,
-    /// Whether the store has confirmed a later expiry.
+    /// Whether the acquire or a renewal may have set a later expiry.
     pub(crate) may_last_longer: bool,
 }
 

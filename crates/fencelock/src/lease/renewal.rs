@@ -187,6 +187,7 @@ impl LeaseCell {
     fn prolonged(&self, tracked: &mut Tracked, ttl: Ttl, by: Moment) {
         let end = store_end(self.drift, ttl.as_duration(), by);
         tracked.store_end = tracked.store_end.max(end);
+        tracked.unconfirmed_renewals += 1;
         tracked.longest_ttl = tracked.longest_ttl.max(ttl);
     }
 
@@ -209,6 +210,7 @@ impl LeaseCell {
             tracked.tries = 0;
             tracked.renewal_error = None;
             tracked.confirmed_end = tracked.confirmed_end.max(store_end(self.drift, left, now));
+            tracked.unconfirmed_renewals = tracked.unconfirmed_renewals.saturating_sub(1);
 
             let trusted = tracked.trusted_part(left, sent);
             if trusted < Ttl::MIN.as_duration() {

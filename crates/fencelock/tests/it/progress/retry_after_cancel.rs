@@ -238,6 +238,30 @@ async fn try_runs_after_a_min_hold_that_first_began_on_only_one_of_two_live_node
 }
 
 #[tokio::test(start_paused = true)]
+async fn try_runs_after_a_partly_begun_min_hold_if_a_renewal_had_no_reply_at_the_release() {
+    let (nodes, locks, other) = quorum();
+    nodes[2].inject_all(Some(DOWN));
+    nodes[1].inject(Operation::Renew, Fault::HoldReply);
+    nodes[1].inject(Operation::Shorten, DOWN);
+
+    let guard = other.mutex(NAME).min_hold(secs(30)).lock().await.unwrap();
+    sleep(millis(10_050)).await;
+    assert_eq!(nodes[1].calls(Operation::Renew), 1);
+
+    let reply_late = async {
+        sleep(millis(10)).await;
+        nodes[1].resume();
+    };
+    let (_released, ()) = tokio::join!(guard.release(), reply_late);
+
+    sleep(secs(18)).await;
+    assert_skips_at_once(&locks).await;
+
+    sleep(millis(2_100)).await;
+    assert!(locks.mutex(NAME).try_lock().await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn try_skips_at_once_if_a_minority_has_the_hold_of_another_holder() {
     let (nodes, locks, other) = quorum();
     let minority = Client::with_store(Arc::new(nodes[0].clone()));
