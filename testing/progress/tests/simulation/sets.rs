@@ -43,8 +43,10 @@ fn a_burst_of_sets_is_served() {
 #[test]
 fn hundreds_of_looping_sets_are_served() {
     for store in [StoreKind::PolledQueue, StoreKind::HandOffs] {
-        let scenario = crowded(store, Arrivals::Loop { tasks: 500, pace: ms(1) });
+        for hold in [ms(0), ms(200)] {
+            let scenario = crowded(store, Arrivals::Loop { tasks: 500, pace: ms(1) });
 
-        assert_eq!(failure(&scenario), None);
+            assert_eq!(failure(&Scenario { hold, ..scenario }), None);
+        }
     }
 }

@@ -20,9 +20,10 @@ pub(super) fn keep_for(round_trip: Duration) -> Duration {
 
 /// Returns `true` if a set that has just given up its names must repeat its request at once.
 ///
-/// The set is still in the later name's queue, and only a request moves it back. Far back in that
-/// queue it polls rarely. Many such sets would keep every queue occupied, so that each name is always
-/// reserved for a set that lacks another one. With notifications, the queue is served too fast for that.
+/// Other sets may now have reserved those names, but this one stays in the queue of `busy.name` until
+/// a request moves it back to the first name that blocks it. Far from the front, it polls rarely. Many
+/// such sets would keep every queue occupied, so that each name is always reserved for a set that lacks
+/// another one. A subscribed set keeps its place, because it can use or give up its turn in one round trip.
 pub(super) fn must_move_back(names: &Names, busy: &Busy, is_subscribed: bool) -> bool {
     !is_subscribed && busy.holder.reserved && busy.name != *names.first()
 }
