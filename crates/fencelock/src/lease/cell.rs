@@ -96,6 +96,10 @@ pub(super) struct Tracked {
 }
 
 impl Tracked {
+    pub(super) fn count_confirmation(&mut self) {
+        self.unconfirmed_renewals = self.unconfirmed_renewals.saturating_sub(1);
+    }
+
     /// Adds a clock step to the total. Returns `false` if the total already includes it.
     fn record_step(&mut self, by: Duration, seen: Moment) -> bool {
         let mut total = by;
@@ -343,7 +347,8 @@ impl LeaseCell {
             return Kept::NOT;
         }
 
-        // `store_end` assumes that each renewal arrived at its timeout, so a reply is more exact.
+        // An unconfirmed renewal may have extended some copies. Without one, `store_end` is too late,
+        // because it assumes that each renewal arrived at its timeout.
         let tracked = self.tracked();
         let is_confirmed = tracked.unconfirmed_renewals == 0;
         let end = if is_confirmed { tracked.confirmed_end } else { tracked.store_end };

@@ -173,6 +173,8 @@ impl LeaseCell {
     /// Records a renewal before it is sent, because the store may apply it without replying.
     /// Returns `false` if the lease has ended. The renewal must then not be sent, because the
     /// clean-up has already read `store_end`.
+    ///
+    /// Report a success with [`Self::renewed`] or [`Self::renewal_confirmed`].
     #[must_use]
     pub(crate) fn renewal_sent(&self, ttl: Ttl, by: Moment) -> bool {
         let mut tracked = self.tracked();
@@ -189,6 +191,11 @@ impl LeaseCell {
         tracked.store_end = tracked.store_end.max(end);
         tracked.unconfirmed_renewals += 1;
         tracked.longest_ttl = tracked.longest_ttl.max(ttl);
+    }
+
+    /// Records the success of a renewal that was too short to extend the lease.
+    pub(crate) fn renewal_confirmed(&self) {
+        self.tracked().count_confirmation();
     }
 
     /// Records the reply to a renewal for `ttl`, which says that the lease has `left` to run.
@@ -210,7 +217,7 @@ impl LeaseCell {
             tracked.tries = 0;
             tracked.renewal_error = None;
             tracked.confirmed_end = tracked.confirmed_end.max(store_end(self.drift, left, now));
-            tracked.unconfirmed_renewals = tracked.unconfirmed_renewals.saturating_sub(1);
+            tracked.count_confirmation();
 
             let trusted = tracked.trusted_part(left, sent);
             if trusted < Ttl::MIN.as_duration() {

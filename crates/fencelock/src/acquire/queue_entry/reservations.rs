@@ -20,7 +20,7 @@ pub(super) fn keep_for(round_trip: Duration) -> Duration {
 
 /// Returns `true` if a set that has just given up its names must repeat its request at once.
 ///
-/// Other sets may now have reserved those names, but this one stays in the queue of `busy.name` until
+/// Other sets may now have reserved those names, but this set stays in the queue of `busy.name` until
 /// a request moves it back to the first name that blocks it. Far from the front, it polls rarely. Many
 /// such sets would keep every queue occupied, so that each name is always reserved for a set that lacks
 /// another one. A subscribed set keeps its place, because it can use or give up its turn in one round trip.

@@ -4,7 +4,7 @@
 use std::{future::pending, sync::Arc};
 
 use fencelock::{
-    Client, ErrorKind,
+    Client, ErrorKind, Released,
     store::StoreErrorKind,
     testing::{Fault, Operation},
 };
@@ -252,7 +252,8 @@ async fn try_runs_after_a_partly_begun_min_hold_if_a_renewal_had_no_reply_at_the
         sleep(millis(10)).await;
         nodes[1].resume();
     };
-    let (_released, ()) = tokio::join!(guard.release(), reply_late);
+    let (released, ()) = tokio::join!(guard.release(), reply_late);
+    assert_eq!(released, Released::Held);
 
     sleep(secs(18)).await;
     assert_skips_at_once(&locks).await;

@@ -5,7 +5,7 @@ use fencelock::{
     testing::{Fault, Operation},
 };
 use fencelock_store::Hints;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::distant::{Node, connected, measure, quorum, route};
 use crate::support::{millis, secs};
@@ -24,6 +24,19 @@ async fn release_sends_no_shortening_if_no_copy_can_outlast_the_min_hold() {
         assert_eq!(guard.release().await, Released::Held);
         assert_eq!(nodes[0].calls(Operation::Shorten), 0, "{min_hold:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn release_sends_no_shortening_because_its_holder_listened_for_a_revocation() {
+    let (node, locks, _) = connected().await;
+    let guard = locks.mutex(NAME).min_hold(secs(45)).lock().await.unwrap();
+
+    timeout(secs(12), guard.revoked()).await.unwrap_err();
+    // One renewal registered the listener, and the other was the keeper's.
+    assert_eq!(node.calls(Operation::Renew), 2);
+
+    assert_eq!(guard.release().await, Released::Held);
+    assert_eq!(node.calls(Operation::Shorten), 0);
 }
 
 #[tokio::test(start_paused = true)]
