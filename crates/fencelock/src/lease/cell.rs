@@ -347,8 +347,8 @@ impl LeaseCell {
             return Kept::NOT;
         }
 
-        // An unconfirmed renewal may have extended some copies. Without one, `store_end` is too late,
-        // because it assumes that each renewal arrived at its timeout.
+        // An unconfirmed renewal may have extended some copies, so only `store_end` is safe then.
+        // Otherwise it is too late, because it assumes that each renewal arrived at its timeout.
         let tracked = self.tracked();
         let is_confirmed = tracked.unconfirmed_renewals == 0;
         let end = if is_confirmed { tracked.confirmed_end } else { tracked.store_end };

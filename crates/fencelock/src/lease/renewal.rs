@@ -174,7 +174,8 @@ impl LeaseCell {
     /// Returns `false` if the lease has ended. The renewal must then not be sent, because the
     /// clean-up has already read `store_end`.
     ///
-    /// Report a success with [`Self::renewed`] or [`Self::renewal_confirmed`].
+    /// Report a success with [`Self::renewed`], or with [`Self::renewal_confirmed`] if the renewal
+    /// asked for [`Ttl::MIN`].
     #[must_use]
     pub(crate) fn renewal_sent(&self, ttl: Ttl, by: Moment) -> bool {
         let mut tracked = self.tracked();

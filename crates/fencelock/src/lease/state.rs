@@ -157,6 +157,14 @@ impl LeaseCell {
     }
 
     pub(super) async fn wait_for<T>(&self, check: impl Fn() -> Option<T>) -> T {
+        // Nothing changes a child's copy, and a thread of the parent may have been waking waiters.
+        if self.is_forked() {
+            return match check() {
+                Some(value) => value,
+                None => std::future::pending().await,
+            };
+        }
+
         loop {
             let changed = self.changed.notified();
             rt::pin!(changed);

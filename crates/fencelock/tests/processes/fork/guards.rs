@@ -12,6 +12,7 @@ use fencelock::{
     testing::{FaultyStore, MemoryStore, Operation},
 };
 
+use super::child::fork;
 use crate::support::{SHORT_TTL, runtime};
 
 /// Runs the checks in the child, and returns zero or the number of the check that failed.
@@ -97,4 +98,23 @@ fn scenario() {
     assert!(renewed.is_ok_and(|deadline| deadline > before), "the lease is renewed");
     assert!(guard.is_valid());
     assert_eq!(runtime.block_on(guard.release()), Released::Held);
+}
+
+#[test]
+fn only_the_parent_listens_for_the_revocation_of_its_lock() {
+    fencelock_testkit::in_own_process(|| {
+        let store = FaultyStore::new(MemoryStore::new());
+        let client = Client::with_store(Arc::new(store.clone()));
+        let parent_runtime = runtime();
+        let guard = parent_runtime.block_on(client.mutex("job").lock()).unwrap();
+
+        let listen = || async {
+            let revoked = tokio::time::timeout(Duration::from_millis(100), guard.revoked()).await;
+            assert!(revoked.is_err(), "nobody has revoked the lock");
+            store.calls(Operation::Listen)
+        };
+
+        fork(|| assert_eq!(runtime().block_on(listen()), 0)).join();
+        assert_eq!(parent_runtime.block_on(listen()), 1);
+    });
 }
