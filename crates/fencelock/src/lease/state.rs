@@ -80,19 +80,20 @@ impl LeaseCell {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        self.is_valid_at(self.clock.now()) && !self.is_forked()
+        self.is_valid_at(self.clock.now())
     }
 
     pub(crate) fn validity_left(&self) -> Duration {
         let now = self.clock.now();
-        if self.is_forked() || !self.is_valid_at(now) {
-            Duration::ZERO
-        } else {
-            self.deadline().saturating_since(now)
-        }
+        if self.is_valid_at(now) { self.deadline().saturating_since(now) } else { Duration::ZERO }
     }
 
+    /// Returns when validity ends, or [`Moment::START`] in a forked child, which has lost the lease.
     pub(crate) fn deadline(&self) -> Moment {
+        if self.is_forked() {
+            return Moment::START;
+        }
+
         Moment::from_nanos(self.deadline.load(Ordering::Acquire))
     }
 
@@ -157,7 +158,7 @@ impl LeaseCell {
     }
 
     pub(super) async fn wait_for<T>(&self, check: impl Fn() -> Option<T>) -> T {
-        // Nothing changes a child's copy, and a thread of the parent may have been waking waiters.
+        // A forked child must not touch `changed`, whose mutex a thread of the parent may have held.
         if self.is_forked() {
             return match check() {
                 Some(value) => value,

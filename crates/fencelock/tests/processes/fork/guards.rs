@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use fencelock::{
     Client, ErrorKind, LossReason, Released,
     store::Store,
-    sync::LeaseState,
+    sync::{LeaseState, Moment},
     testing::{FaultyStore, MemoryStore, Operation},
 };
 
@@ -116,5 +116,23 @@ fn only_the_parent_listens_for_the_revocation_of_its_lock() {
 
         fork(|| assert_eq!(runtime().block_on(listen()), 0)).join();
         assert_eq!(parent_runtime.block_on(listen()), 1);
+    });
+}
+
+#[test]
+fn inherited_guard_has_the_deadline_of_a_lost_lock() {
+    fencelock_testkit::in_own_process(|| {
+        let client = Client::with_store(Arc::new(MemoryStore::new()));
+        let parent_runtime = runtime();
+        let guard = parent_runtime.block_on(client.mutex("job").lock()).unwrap();
+        let deadline = guard.deadline();
+
+        let child = fork(|| {
+            assert_eq!(guard.deadline(), Moment::START);
+            assert_eq!(runtime().block_on(guard.deadline_changed(deadline)), Moment::START);
+        });
+        child.join();
+
+        assert_eq!(guard.deadline(), deadline);
     });
 }
