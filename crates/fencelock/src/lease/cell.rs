@@ -348,7 +348,7 @@ impl LeaseCell {
         }
 
         // An unconfirmed renewal may have extended some copies, so only `store_end` is safe then.
-        // Otherwise it is too late, because it assumes that each renewal arrived at its timeout.
+        // It assumes that each renewal arrived at its timeout, so it overestimates a confirmed end.
         let tracked = self.tracked();
         let is_confirmed = tracked.unconfirmed_renewals == 0;
         let end = if is_confirmed { tracked.confirmed_end } else { tracked.store_end };
