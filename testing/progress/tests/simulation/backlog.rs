@@ -13,23 +13,14 @@ use crate::{
 
 /// About 24 requests are in flight, and a stall outlasts every limit.
 fn stalled(lock: Lock, names: Names, patience: Patience) -> Scenario {
-    let service = Service::OneByOne(Duration::from_micros(20));
     Scenario {
-        seed: 0,
-        store: StoreKind::HandOffs,
-        link: Link { round_trip: ms(160), outbound: 0.5, jitter: 0.0, service },
-        clients: 1,
         lock,
         names,
         arrivals: Arrivals::Steady { interval: Duration::from_micros(6_600) },
         patience,
-        ttl: ms(30_000),
-        hold: ms(0),
-        drops_guards: false,
         disturbance: Disturbance::Stall,
         disturbed_for: ms(3_000),
-        closes: true,
-        neighbours: None,
+        ..Scenario::basic(ms(160))
     }
 }
 

@@ -1,7 +1,5 @@
 //! Fixed scenarios that few seeds draw: more calls than a lock or its server can serve.
 
-use std::time::Duration;
-
 use crate::{
     failure,
     history::Call,
@@ -15,31 +13,24 @@ use crate::{
 
 /// Starts 2,000 calls at once on a server that answers 500 requests a second.
 fn burst(store: StoreKind, clients: usize, lock: Lock, names: Names) -> Scenario {
-    let service = Service::OneByOne(ms(2));
+    let basic = Scenario::basic(ms(5));
     Scenario {
-        seed: 0,
         store,
-        link: Link { round_trip: ms(5), outbound: 0.5, jitter: 0.3, service },
+        link: Link { jitter: 0.3, service: Service::OneByOne(ms(2)), ..basic.link },
         clients,
         lock,
         names,
         arrivals: Arrivals::Burst { calls: 2_000 },
-        patience: Patience::Unlimited,
         ttl: ms(10_000),
         hold: ms(1),
-        drops_guards: false,
-        disturbance: Disturbance::None,
-        disturbed_for: ms(0),
-        closes: true,
-        neighbours: None,
+        ..basic
     }
 }
 
 /// Starts five calls for one lock in each round trip, on a fast server.
 fn excess(store: StoreKind, clients: usize, lock: Lock, patience: Patience) -> Scenario {
     let names = Names::Shared(if lock == Lock::Sets(2) { 2 } else { 1 });
-    let service = Service::OneByOne(Duration::from_micros(20));
-    let link = Link { round_trip: ms(100), outbound: 0.5, jitter: 0.0, service };
+    let link = Scenario::basic(ms(100)).link;
     let arrivals = Arrivals::Excess { interval: ms(20) };
     Scenario { link, arrivals, patience, ..burst(store, clients, lock, names) }
 }

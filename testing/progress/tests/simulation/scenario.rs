@@ -171,6 +171,28 @@ fn pick<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {
 }
 
 impl Scenario {
+    /// Returns the base of the fixed scenarios: one undisturbed call for a mutex, on a fast server.
+    pub(crate) fn basic(round_trip: Duration) -> Self {
+        let service = Service::OneByOne(Duration::from_micros(20));
+        Self {
+            seed: 0,
+            store: StoreKind::HandOffs,
+            link: Link { round_trip, outbound: 0.5, jitter: 0.0, service },
+            clients: 1,
+            lock: Lock::Mutex,
+            names: Names::Private,
+            arrivals: Arrivals::Burst { calls: 1 },
+            patience: Patience::Unlimited,
+            ttl: ms(30_000),
+            hold: ms(0),
+            drops_guards: false,
+            disturbance: Disturbance::None,
+            disturbed_for: ms(0),
+            closes: true,
+            neighbours: None,
+        }
+    }
+
     pub(crate) fn of(seed: u64) -> Self {
         use StoreKind::{HandOffs, Hints, Polled, PolledQueue, Quorum};
         let random = &mut StdRng::seed_from_u64(seed);

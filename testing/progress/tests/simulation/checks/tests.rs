@@ -7,31 +7,20 @@ use crate::{
     failure,
     history::{Call, Outcome},
     run::run,
-    scenario::{
-        Arrivals, Disturbance, Link, Lock, Names, Patience, Scenario, Service, StoreKind, ms,
-    },
+    scenario::{Arrivals, Disturbance, Patience, Scenario, Service, ms},
 };
 
 const LIMIT: Duration = ms(300);
 
 fn burst(disturbance: Disturbance) -> Scenario {
-    let service = Service::OneByOne(Duration::from_micros(20));
     Scenario {
-        seed: 0,
-        store: StoreKind::HandOffs,
-        link: Link { round_trip: ms(1), outbound: 0.5, jitter: 0.0, service },
-        clients: 1,
-        lock: Lock::Mutex,
-        names: Names::Private,
         arrivals: Arrivals::Burst { calls: 3 },
         patience: Patience::Wait(LIMIT),
         ttl: ms(10_000),
         hold: ms(20),
-        drops_guards: false,
         disturbance,
         disturbed_for: if disturbance == Disturbance::None { ms(0) } else { ms(3_000) },
-        closes: true,
-        neighbours: None,
+        ..Scenario::basic(ms(1))
     }
 }
 
