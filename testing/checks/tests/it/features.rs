@@ -2,27 +2,37 @@
 
 use std::{collections::BTreeSet, process::Command};
 
-/// Returns a line for each package that the selected tests need, with its features.
-fn packages(exclusions: &[String]) -> BTreeSet<String> {
-    let output = Command::new(env!("CARGO"))
-        .args(["tree", "--locked", "--workspace", "--prefix=none", "--format={p} {f}"])
-        .args(exclusions)
-        .output()
-        .expect("cargo tree starts");
+/// Runs a command that must succeed, and returns its output.
+fn output_of(command: &mut Command) -> String {
+    let output = command.output().expect("the command starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
-    let lines = String::from_utf8(output.stdout).expect("the output is text");
+    String::from_utf8(output.stdout).expect("the output is text")
+}
+
+/// Returns the crates that `testing/run` leaves out of the default tests, as Bash expands its lists.
+fn extended_crates() -> Vec<String> {
+    let script = include_str!("../../../run");
+    let lists: Vec<_> = script.lines().filter(|line| line.contains("_crates=(")).collect();
+    let program = format!("{}\necho ${{extended_crates[@]:?}}", lists.join("\n"));
+
+    let names = output_of(Command::new("bash").args(["-c", &program]));
+    names.split_whitespace().map(str::to_owned).collect()
+}
+
+/// Returns a line for each package that the selected tests need, with its features.
+fn packages(exclusions: &[String]) -> BTreeSet<String> {
+    let arguments = ["tree", "--locked", "--workspace", "--prefix=none", "--format={p} {f}"];
+    let lines = output_of(Command::new(env!("CARGO")).args(arguments).args(exclusions));
+
     lines.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
 }
 
 #[test]
 #[ignore = "needs the extended tests' dependencies"]
 fn extended_crates_enable_no_further_feature_needs_extended() {
-    let script = include_str!("../../../run");
-    let (_, list) = script.split_once("extended_crates=(fencelock-{").expect("the list starts");
-    let (list, _) = list.split_once('}').expect("the list ends");
     let exclusions: Vec<_> =
-        list.split(',').map(|name| format!("--exclude=fencelock-{name}")).collect();
+        extended_crates().iter().map(|name| format!("--exclude={name}")).collect();
 
     let default = packages(&exclusions);
     let all = packages(&[]);
