@@ -11,6 +11,8 @@ use std::{
     process::Command,
 };
 
+use crate::command::output_of;
+
 /// The workspace crates that each crate may depend on, excluding dev-dependencies.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("fencelock-core", &[]),
@@ -40,12 +42,10 @@ fn root() -> PathBuf {
 
 /// Returns the normal dependencies of each workspace package.
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
-    let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--no-deps", "--format-version", "1", "--offline"])
-        .current_dir(root())
-        .output()
-        .expect("cargo metadata runs");
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).expect("it is JSON");
+    let arguments = ["metadata", "--no-deps", "--format-version", "1", "--offline"];
+    let json = output_of(Command::new(env!("CARGO")).args(arguments).current_dir(root()));
+
+    let metadata: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
     let packages = metadata["packages"].as_array().expect("packages");
     packages
         .iter()

@@ -2,13 +2,7 @@
 
 use std::{collections::BTreeSet, process::Command};
 
-/// Runs a command that must succeed, and returns its output.
-fn output_of(command: &mut Command) -> String {
-    let output = command.output().expect("the command starts");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-
-    String::from_utf8(output.stdout).expect("the output is text")
-}
+use crate::command::output_of;
 
 /// Returns the crates that `testing/run` leaves out of the default tests, as Bash expands its lists.
 fn extended_crates() -> Vec<String> {

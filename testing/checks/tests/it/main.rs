@@ -1,6 +1,7 @@
 //! Checks the source tree: dependencies, layers, documentation links, releases and test scripts.
 
 mod boundaries;
+mod command;
 mod features;
 mod install;
 mod layers;

@@ -6,16 +6,15 @@ use std::{
     process::Command,
 };
 
+use crate::command::output_of;
+
 fn testing() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 fn last_release() -> String {
-    let output =
-        Command::new(testing().join("released")).arg("--version").output().expect("it runs");
-    assert!(output.status.success(), "{output:?}");
-
-    String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    let version = output_of(Command::new(testing().join("released")).arg("--version"));
+    version.trim().to_owned()
 }
 
 fn numbers(version: &str) -> Vec<u32> {

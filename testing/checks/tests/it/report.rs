@@ -3,6 +3,8 @@
 
 use std::{fs, process::Command};
 
+use crate::command::output_of;
+
 const LOGS: &[(&str, &str)] = &[
     ("filters", "x test_b\n"),
     ("jobs", "1\n2\n3\n4\n5\n"),
@@ -27,9 +29,7 @@ fn report(what: &str) -> String {
     }
 
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../report"));
-    let output = command.arg(what).arg(logs.path()).env_remove("TEST_BUILD").output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    output_of(command.arg(what).arg(logs.path()).env_remove("TEST_BUILD"))
 }
 
 #[test]
