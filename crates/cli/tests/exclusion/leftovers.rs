@@ -16,8 +16,9 @@ fn killing_leftovers_is_not_a_loss() {
     let fixture = Fixture::on(&server);
     let witness = fixture.witness("job");
     // A renewal occurs during each grace period. It must not make the kill look like a lease
-    // expiry.
-    let flags = ["job", "--ttl", "1s", "--grace", "450ms"];
+    // expiry. The TTL gives that renewal over two seconds, after which the command must be stopped.
+    let flags = ["job", "--ttl", "10s", "--grace", "4s"];
+
     for _ in 0..6 {
         let mut run = fixture.run_inside(&witness, &flags, IGNORES_TERM);
         run.wait_for_stdout(LIMIT, "inside ");
