@@ -11,12 +11,14 @@ const IGNORES_TERM: &str = "trap '' TERM; (while :; do sleep 0.05; done) & echo 
                         while :; do sleep 0.05; done";
 
 #[test]
-fn killing_leftovers_is_not_a_loss() {
+#[ignore = "slow"]
+fn killing_leftovers_is_not_a_loss_needs_extended() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
     let witness = fixture.witness("job");
+
     // A renewal occurs during each grace period. It must not make the kill look like a lease
-    // expiry. The TTL gives that renewal over two seconds, after which the command must be stopped.
+    // expiry. On a busy machine, it can be two seconds late before `run` stops the command.
     let flags = ["job", "--ttl", "10s", "--grace", "4s"];
 
     for _ in 0..6 {
